@@ -63,7 +63,14 @@ impl Observation<'_> {
 
     pub(crate) fn groups_without_quorum(&self) -> Vec<GroupId> {
         if self.is_confirmed() {
-            return membership::groups_without_quorum(self.map);
+            // A group whose members are only cut off from the leader is listed as degraded.
+            let is_degraded = |group: &GroupId| {
+                let mut problems = self.problems.iter().map(|listed| &listed.problem);
+                problems.any(|one| one.name == ProblemName::GroupNotRepaired && one.facts.group == Some(group.0))
+            };
+            let mut groups = membership::groups_without_quorum(self.map);
+            groups.retain(|group| !is_degraded(group));
+            return groups;
         }
         let lacks_quorum = |group: &&Group| {
             let members = &group.newest().members;

@@ -68,8 +68,9 @@ fn observe<T>(drill: Drill, evaluate: impl FnOnce(&Observation<'_>) -> T) -> T {
         apply(&mut state, ClusterCommand::SetNodeState { node: id(name), incarnation, state: NodeState::Down });
     }
     let listed = |problem, node| ListedProblem { problem, node, reporters: Vec::new(), since: TimestampMs(0) };
-    let mut problems =
-        Vec::from_iter(membership::problems_of(state.map()).into_iter().map(|problem| listed(problem, None)));
+    let mut problems = Vec::from_iter(
+        membership::problems_of(state.map(), &Default::default()).into_iter().map(|problem| listed(problem, None)),
+    );
     for word in drill.reported.split_whitespace() {
         let (name, node) = word.split_once('@').map_or((word, None), |(name, node)| (name, Some(node.to_owned())));
         problems.push(listed(

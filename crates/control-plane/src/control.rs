@@ -219,7 +219,7 @@ impl ControlPlane for Control {
                 reachability.on_heartbeat(&map, &sender.replica, request.reach, request.redirected_nodes, now)
             });
             if let Some(standby) = &mut standby {
-                standby.loses_scrapes |= self.leader.has_full_substitute(&map);
+                standby.reached_ingesters = self.leader.reached_ingesters(&map);
             }
             self.problems.record(&sender.replica.node, request.problems, clock::now());
             self.problems.record_flags(&sender.replica.node, request.flags);

@@ -108,9 +108,18 @@ impl FailoverPlanner {
             }
         }
         match map.failover() {
-            Some(failover) => self
-                .should_end(inputs, failover, uptime)
-                .then_some(ClusterCommand::EndFailover { group: failover.group, at: now }),
+            Some(failover) => {
+                // The next command then starts a failover with the other survivor.
+                let has_other_survivor = || {
+                    let Some(group) = map.groups_with_samples().find(|group| group.id() == failover.group) else {
+                        return false;
+                    };
+                    inputs.working_members(group).all(|member| *member != failover.survivor)
+                        && matches!(self.plan(inputs, &capacity, group, uptime, now), Ok(Some(_)))
+                };
+                let ends = self.should_end(inputs, failover, uptime) || has_other_survivor();
+                ends.then_some(ClusterCommand::EndFailover { group: failover.group, at: now })
+            }
             None => due.map(ClusterCommand::FailOver),
         }
     }
@@ -138,7 +147,7 @@ impl FailoverPlanner {
         if !inputs.map.features().contains(Feature::GroupFailover) {
             return Err(FailoverObstacle::NotEnabled);
         }
-        if let Some(failover) = inputs.map.failover() {
+        if let Some(failover) = inputs.map.failover().filter(|failover| failover.group != group.id()) {
             return Err(FailoverObstacle::OtherGroup(failover.group));
         }
         let owners = BTreeSet::from_iter(inputs.map.owners()).into_iter();
@@ -174,17 +183,6 @@ impl FailoverPlanner {
         let backlog_wait = if failover.substitutes.iter().any(has_backlog) { BACKLOG_WAIT_MAX } else { Duration::ZERO };
         recovered_for >= RECOVERED_AFTER + backlog_wait || self.quorums.values().any(|other| !other.has_quorum)
     }
-}
-
-/// Whether writes to a substitute fail, because too many of its members reject rerouted series.
-pub(crate) fn has_full_substitute(map: &ClusterMap, reports: &ReplicationReports) -> bool {
-    let is_full = |member: &Member| reports.status_of(&member.replica).is_some_and(|status| status.is_full_substitute);
-    let substitutes = map.failover().into_iter().flat_map(|failover| &failover.substitutes);
-    substitutes.filter_map(|id| map.group(*id)).any(|group| {
-        let members = &group.newest().members;
-        let accepting = members.iter().filter(|member| is_up(map, &member.replica) && !is_full(member));
-        members.iter().any(is_full) && accepting.count() < acks_needed(group)
-    })
 }
 
 impl FailoverInputs<'_> {

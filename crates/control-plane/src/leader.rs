@@ -20,7 +20,7 @@ use raft::{ProposeError, RaftNode, RaftPeer};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
 
 use crate::capacity::GroupCapacityError;
-use crate::failover::{FailoverInputs, FailoverPlanner, has_full_substitute};
+use crate::failover::{FailoverInputs, FailoverPlanner};
 use crate::last_ruler::loses_last_ruler;
 use crate::load::LoadReports;
 use crate::reachability::Reachability;
@@ -38,6 +38,8 @@ const QUORUM_ACK_AGE_MAX: Duration = Duration::from_secs(1);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A slow leader hands over at most this often, because the disks of the others may be as slow.
 const SLOW_HANDOVER_INTERVAL: Duration = Duration::from_secs(5 * 60);
+/// Pause after a leader that is cut off has tried to hand over. Each attempt interrupts commits.
+const CUT_OFF_HANDOVER_PAUSE: Duration = Duration::from_secs(30);
 /// Maximum number of commands in one check. The next check proposes the rest.
 const COMMANDS_MAX: usize = 64;
 
@@ -133,6 +135,8 @@ pub(crate) struct Leader {
     /// no older version to roll back to.
     is_founder: AtomicBool,
     started: Instant,
+    /// When this ruler last tried to hand over, because it was cut off.
+    cut_off_at: Mutex<Option<Instant>>,
     /// The lock is only held for short computations, never over an await.
     state: Mutex<Option<LeaderState>>,
     /// Locked for reading while a voter is admitted, and for writing while a feature is enabled. The set of voters that
@@ -229,6 +233,7 @@ impl Leader {
             tenants,
             is_founder: AtomicBool::new(false),
             started: Instant::now(),
+            cut_off_at: Mutex::default(),
             state: Mutex::default(),
             voters_lock: Arc::default(),
         }
@@ -333,7 +338,7 @@ impl Leader {
     fn next_failover_step(&self) -> Option<ClusterCommand> {
         let map = self.map();
         let uptime = self.now();
-        let voters = self.node.metrics().voters.iter().filter_map(|peer| NodeId::new(&peer.name)).collect();
+        let voters = self.voters();
         let mut state = self.state.lock();
         let state = state.as_mut()?;
         let inputs = FailoverInputs {
@@ -347,6 +352,10 @@ impl Leader {
         let command = state.failovers.next_command(&inputs, uptime, process::clock::now());
         // A new leader has not received the reports of all nodes yet.
         command.filter(|_| uptime.saturating_sub(state.since) >= self.times.lease)
+    }
+
+    fn voters(&self) -> BTreeSet<NodeId> {
+        self.node.metrics().voters.iter().filter_map(|peer| NodeId::new(&peer.name)).collect()
     }
 
     fn update_loads(&self) {
@@ -625,17 +634,33 @@ impl Leader {
         self.state.lock().as_mut().map(|state| decide(&mut state.reachability, self.now()))
     }
 
-    pub(crate) fn has_full_substitute(&self, map: &ClusterMap) -> bool {
-        self.state.lock().as_ref().is_some_and(|state| has_full_substitute(map, &state.replication))
+    /// The ingesters that are down, but respond to some node and can store samples.
+    pub(crate) fn reached_ingesters(&self, map: &ClusterMap) -> Vec<String> {
+        let mut state = self.state.lock();
+        let Some(state) = state.as_mut() else { return Vec::new() };
+        let reached = state.reachability.reached_ingesters(self.now());
+        let is_wal_failing = |name: &str| {
+            let replica = NodeId::new(name).and_then(|id| Some(map.node(&id)?.replica(&id)));
+            replica
+                .and_then(|replica| state.replication.status_of(&replica))
+                .is_some_and(|status| status.is_wal_failing)
+        };
+        reached.into_iter().filter(|name| !is_wal_failing(name)).collect()
     }
 
     /// Transfers leadership to a ruler that more nodes can reach, before those nodes count as down.
     async fn hand_over_if_cut_off(&self) -> Result<(), DecisionError> {
-        let own = self.node.peer().name;
-        let better = self.with_reachability(|reachability, now| reachability.take_better_leader(&own, now));
-        let Some(ruler) = better.flatten() else { return Ok(()) };
-        tracing::warn!(%ruler, "most nodes do not reach this leader; handing over to a ruler that hears them");
-        self.node.transfer_leadership_among(|voter| voter.name == ruler.as_str()).await;
+        let has_just_tried = self.cut_off_at.lock().is_some_and(|at| at.elapsed() < CUT_OFF_HANDOVER_PAUSE);
+        let Some(own) = NodeId::new(&self.node.peer().name).filter(|_| !has_just_tried) else { return Ok(()) };
+        let voters = self.voters();
+        let better = self.with_reachability(|reach, now| reach.better_leaders(&own, &voters, self.times.lease, now));
+        let Some(better) = better.filter(|better| !better.is_empty()) else { return Ok(()) };
+        *self.cut_off_at.lock() = Some(Instant::now());
+        tracing::warn!(
+            rulers = cluster::names(&better),
+            "most nodes do not reach this leader; handing over to another ruler"
+        );
+        self.node.transfer_leadership_among(|voter| better.iter().any(|ruler| ruler.as_str() == voter.name)).await;
         self.confirm().await
     }
 

@@ -6,7 +6,8 @@
 //! do so.
 //!
 //! The leader itself is cut off if more nodes look for it at another ruler than send it heartbeats (`redirects.rs`).
-//! That ruler then leads. More nodes reach it than the old leader, so it does not hand the leadership back.
+//! That ruler then leads. More nodes reach it than the old leader, so it does not hand the leadership back. The leader
+//! is also cut off if most voters acknowledge its Raft messages, but their heartbeats do not arrive.
 //!
 //! These records are not replicated. Times use the same monotonic clock as leases.
 
@@ -21,23 +22,17 @@ const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(7);
 /// A node begins or ceases to stand by when the reports have called for it this long. Nodes notice and report a failure
 /// that concerns all of them, and its end, within less time of each other.
 const SETTLING_TIME: Duration = Duration::from_secs(10);
-/// After a partition, a node's probes succeed again within this time.
-const PROBES_RECOVER_WITHIN: Duration = Duration::from_secs(5);
-/// Pause after an attempt to hand the leadership over. Each attempt interrupts commits.
-const HANDOVER_PAUSE: Duration = Duration::from_secs(30);
 
 /// What the leader knows about the connections of nodes.
 pub(crate) struct Reachability {
     nodes: BTreeMap<NodeId, Report>,
-    /// Delays handovers. A new leader has received no heartbeats yet, and other rulers have redirected all nodes.
-    no_handover_before: Duration,
+    /// When this ruler became the leader. It then had no heartbeats yet, and other rulers had redirected all nodes.
+    since: Duration,
 }
 
 /// The last heartbeat of a node.
 struct Report {
     at: Duration,
-    /// The first heartbeat after a silence.
-    first_at: Duration,
     replica: Replica,
     roles: Roles,
     /// The number of groups that the node cannot reach, and whether it lacks stores. Less is better.
@@ -51,7 +46,7 @@ struct Report {
 
 impl Reachability {
     pub(crate) fn new(now: Duration) -> Reachability {
-        Reachability { nodes: BTreeMap::new(), no_handover_before: now + HEARTBEAT_AGE_MAX }
+        Reachability { nodes: BTreeMap::new(), since: now }
     }
 
     /// Records a heartbeat that counts, and decides whether its sender stands by. Returns the reply.
@@ -73,7 +68,6 @@ impl Reachability {
         let should_stand_by = self.nodes.values().any(does_better);
         let mut stands_by =
             before.as_ref().map_or(reach.as_ref().is_some_and(|reach| reach.stands_by), |last| last.stands_by);
-        let first_at = before.as_ref().map_or(now, |before| before.first_at);
         let since = before.and_then(|before| before.contradicted_since).unwrap_or(now);
         if should_stand_by != stands_by && now.saturating_sub(since) >= SETTLING_TIME {
             stands_by = should_stand_by;
@@ -87,7 +81,6 @@ impl Reachability {
         let reached_ingesters = reach.map(|reach| reach.reached_ingesters).unwrap_or_default();
         let report = Report {
             at: now,
-            first_at,
             replica,
             roles,
             lacking,
@@ -97,7 +90,7 @@ impl Reachability {
             contradicted_since,
         };
         self.nodes.insert(from.node.clone(), report);
-        self.reply(map, &from.node)
+        self.reply(&from.node)
     }
 
     /// Changes the states that leases call for, so that scrapers are down while they stand by. Scrapers of all versions
@@ -115,17 +108,31 @@ impl Reachability {
         }
     }
 
-    /// The ruler that should lead instead of `own`, because more nodes reach it.
-    pub(crate) fn take_better_leader(&mut self, own: &str, now: Duration) -> Option<NodeId> {
+    /// The rulers of which one should lead instead of `own`, because nodes do not reach it. Empty if `own` should stay.
+    pub(crate) fn better_leaders(
+        &mut self,
+        own: &NodeId,
+        voters: &BTreeSet<NodeId>,
+        lease: Duration,
+        now: Duration,
+    ) -> BTreeSet<NodeId> {
         self.forget_silent(now);
+        let led_for = now.saturating_sub(self.since);
         let received = self.nodes.values().filter(|report| !report.roles.contains(Role::Ruler)).count();
-        let others = self.nodes.iter().filter(|(id, _)| id.as_str() != own);
-        let (ruler, report) = others.max_by_key(|(_, report)| report.redirected_nodes)?;
-        if now < self.no_handover_before || report.redirected_nodes as usize <= received {
-            return None;
+        let others = self.nodes.iter().filter(|(id, _)| *id != own);
+        if let Some((ruler, report)) = others.max_by_key(|(_, report)| report.redirected_nodes)
+            && led_for >= HEARTBEAT_AGE_MAX
+            && report.redirected_nodes as usize > received
+        {
+            return [ruler.clone()].into();
         }
-        self.no_handover_before = now + HANDOVER_PAUSE;
-        Some(ruler.clone())
+        // Voters that are starting send no heartbeats either. If this one does not, all may be starting.
+        let silent = BTreeSet::from_iter(voters.iter().filter(|voter| !self.nodes.contains_key(*voter)).cloned());
+        if led_for >= lease && !silent.contains(own) && silent.len() > voters.len() / 2 {
+            silent
+        } else {
+            BTreeSet::new()
+        }
     }
 
     /// The ingesters that are down, but respond to some node.
@@ -138,18 +145,10 @@ impl Reachability {
         self.nodes.retain(|_, report| now.saturating_sub(report.at) < HEARTBEAT_AGE_MAX);
     }
 
-    fn reply(&self, map: &ClusterMap, to: &NodeId) -> v1::Standby {
+    fn reply(&self, to: &NodeId) -> v1::Standby {
         let listed = self.nodes.iter().filter(|(id, report)| *id == to || report.roles.contains(Role::Ruler));
         let nodes = listed.filter(|(_, report)| report.stands_by).map(|(id, _)| id.to_string()).collect();
-        let loses_scrapes = self.nodes.iter().any(|(id, report)| {
-            // A node that returns from a partition first reports the failed probes of that time. Other scrapers still
-            // have its targets then.
-            report.at - report.first_at >= PROBES_RECOVER_WITHIN
-                && report.roles.contains(Role::Scraper)
-                && report.lacking.is_some_and(|(groups, _)| groups > 0)
-                && map.is_node_up(id)
-        });
-        v1::Standby { nodes, loses_scrapes }
+        v1::Standby { nodes, reached_ingesters: Vec::new() }
     }
 }
 

@@ -10,6 +10,8 @@ use futures::{FutureExt, StreamExt};
 use model::{TenantId, TimestampMs};
 use proto::v1::covering_client::CoveringClient;
 use proto::v1::covering_server::{self, CoveringServer};
+use proto::v1::scrape_reports_client::ScrapeReportsClient;
+use proto::v1::scrape_reports_server::{ScrapeReports, ScrapeReportsServer};
 use proto::v1::{self, CoveredScrapers, CoveringRequest, ScrapeConfirmation, SilenceReport, SilenceReportReply};
 use proto::{Channel, Dialer};
 use tokio::sync::watch;
@@ -18,7 +20,7 @@ use tracing::debug;
 
 use crate::node::Covering;
 use crate::transport::{CoveredPeers, CoveringTransport, JobDigests, ScraperConfirmation, WatchResponse};
-use crate::unwritten::UnwrittenCounts;
+use crate::unwritten::{OldestUnwritten, OnUnwrittenReport, ReportError, UnwrittenCounts, UnwrittenReport};
 
 /// Timeout for the start of a response. A later report would be outdated.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,10 +36,14 @@ pub struct GrpcCoveringTransport {
 }
 
 impl GrpcCoveringTransport {
-    fn connect(&self, id: &NodeId) -> Option<(CoveringClient<Channel>, CoveringRequest)> {
+    fn dial(&self, id: &NodeId) -> Option<(Channel, CoveringRequest)> {
         let address = self.map.borrow().node(id)?.address.clone();
         let channel = self.dialer.dial(address.as_str(), CALL_TIMEOUT).ok()?;
-        let recipient = CoveringRequest { cluster: self.cluster.clone(), node: id.to_string() };
+        Some((channel, CoveringRequest { cluster: self.cluster.clone(), node: id.to_string() }))
+    }
+
+    fn connect(&self, id: &NodeId) -> Option<(CoveringClient<Channel>, CoveringRequest)> {
+        let (channel, recipient) = self.dial(id)?;
         Some((CoveringClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX), recipient))
     }
 }
@@ -98,6 +104,24 @@ impl CoveringTransport for GrpcCoveringTransport {
             Some(counts.into_iter().filter_map(|(name, count)| Some((TenantId::new(&name)?, count))).collect())
         })
     }
+
+    fn report_unwritten(
+        &self,
+        ruler: &NodeId,
+        scraper: &NodeId,
+        report: UnwrittenReport,
+    ) -> BoxFuture<'static, Result<(), ReportError>> {
+        let dialed = self.dial(ruler);
+        let report = encode_report(scraper, report);
+        Box::pin(async move {
+            let (channel, recipient) = dialed.ok_or(ReportError)?;
+            let report = v1::UnwrittenReport { recipient: Some(recipient), ..report };
+            match ScrapeReportsClient::new(channel).report_unwritten(report).await {
+                Err(status) if status.code() != Code::Unimplemented => Err(ReportError),
+                Ok(_) | Err(_) => Ok(()),
+            }
+        })
+    }
 }
 
 /// Serves a [`Covering`] to other nodes.
@@ -111,14 +135,6 @@ impl CoveringService {
         let own = CoveringRequest { cluster: cluster.to_owned(), node: me.to_string() };
         CoveringServer::new(CoveringService { own, covering }).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
-
-    /// Checks that this node is the recipient. It may have been given the address of the node that the caller means.
-    fn check(&self, recipient: &CoveringRequest) -> Result<(), Status> {
-        if *recipient == self.own {
-            return Ok(());
-        }
-        Err(Status::failed_precondition(format!("this is {} of cluster {:?}", self.own.node, self.own.cluster)))
-    }
 }
 
 #[tonic::async_trait]
@@ -126,14 +142,14 @@ impl covering_server::Covering for CoveringService {
     type WatchStream = BoxStream<'static, Result<ScrapeConfirmation, Status>>;
 
     async fn watch(&self, request: Request<CoveringRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        self.check(request.get_ref())?;
+        check_recipient(&self.own, request.get_ref())?;
         let mut sent_jobs = None;
         Ok(Response::new(self.covering.confirmations().map(move |one| Ok(encode(&one, &mut sent_jobs))).boxed()))
     }
 
     async fn report_silence(&self, request: Request<SilenceReport>) -> Result<Response<SilenceReportReply>, Status> {
         let SilenceReport { recipient, silent_node, last_confirmation } = request.into_inner();
-        self.check(&recipient.unwrap_or_default())?;
+        check_recipient(&self.own, &recipient.unwrap_or_default())?;
         let Some((silent, last)) = NodeId::new(&silent_node).zip(last_confirmation) else {
             return Err(Status::invalid_argument("the report lacks a valid node or a confirmation"));
         };
@@ -142,7 +158,7 @@ impl covering_server::Covering for CoveringService {
     }
 
     async fn list_covered(&self, request: Request<CoveringRequest>) -> Result<Response<CoveredScrapers>, Status> {
-        self.check(request.get_ref())?;
+        check_recipient(&self.own, request.get_ref())?;
         let covered = self.covering.covered_peers().into_iter().map(|(peer, at)| (peer.to_string(), at.0));
         Ok(Response::new(CoveredScrapers { last_confirmation_ms: covered.collect() }))
     }
@@ -151,9 +167,75 @@ impl covering_server::Covering for CoveringService {
         &self,
         request: Request<CoveringRequest>,
     ) -> Result<Response<v1::UnwrittenScrapes>, Status> {
-        self.check(request.get_ref())?;
+        check_recipient(&self.own, request.get_ref())?;
         let counts = self.covering.unwritten().counts().into_iter().map(|(tenant, count)| (tenant.to_string(), count));
         Ok(Response::new(v1::UnwrittenScrapes { by_tenant: counts.collect() }))
+    }
+}
+
+/// Passes the reports of scrapers to a ruler.
+pub struct ScrapeReportsService {
+    own: CoveringRequest,
+    on_report: OnUnwrittenReport,
+}
+
+impl ScrapeReportsService {
+    pub fn server(cluster: &str, me: &NodeId, on_report: OnUnwrittenReport) -> ScrapeReportsServer<Self> {
+        let own = CoveringRequest { cluster: cluster.to_owned(), node: me.to_string() };
+        ScrapeReportsServer::new(ScrapeReportsService { own, on_report }).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+}
+
+#[tonic::async_trait]
+impl ScrapeReports for ScrapeReportsService {
+    async fn report_unwritten(
+        &self,
+        request: Request<v1::UnwrittenReport>,
+    ) -> Result<Response<v1::UnwrittenReportReply>, Status> {
+        let mut report = request.into_inner();
+        check_recipient(&self.own, &report.recipient.take().unwrap_or_default())?;
+        let scraper = NodeId::new(&report.scraper).ok_or_else(|| Status::invalid_argument("invalid scraper name"))?;
+        (self.on_report)(&scraper, decode_report(report));
+        Ok(Response::new(v1::UnwrittenReportReply {}))
+    }
+}
+
+/// Checks that this node is the recipient. It may have been given the address of the node that the caller means.
+fn check_recipient(own: &CoveringRequest, recipient: &CoveringRequest) -> Result<(), Status> {
+    if recipient == own {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!("this is {} of cluster {:?}", own.node, own.cluster)))
+}
+
+fn encode_report(scraper: &NodeId, report: UnwrittenReport) -> v1::UnwrittenReport {
+    let encode_oldest = |(tenant, OldestUnwritten { timestamp, age, is_draining }): (TenantId, OldestUnwritten)| {
+        let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        (tenant.to_string(), v1::OldestUnwritten { timestamp_ms: timestamp.0, age_ms, is_draining })
+    };
+    v1::UnwrittenReport {
+        recipient: None,
+        scraper: scraper.to_string(),
+        process: report.process,
+        sequence: report.sequence,
+        oldest_by_tenant: report.oldest.into_iter().map(encode_oldest).collect(),
+        dropping_tenants: report.dropping_tenants.iter().map(TenantId::to_string).collect(),
+        has_uncovered_peer: report.has_uncovered_peer,
+    }
+}
+
+fn decode_report(report: v1::UnwrittenReport) -> UnwrittenReport {
+    let decode_oldest = |(tenant, oldest): (String, v1::OldestUnwritten)| {
+        let timestamp = decode_time(oldest.timestamp_ms);
+        let age = Duration::from_millis(oldest.age_ms);
+        Some((TenantId::new(&tenant)?, OldestUnwritten { timestamp, age, is_draining: oldest.is_draining }))
+    };
+    UnwrittenReport {
+        process: report.process,
+        sequence: report.sequence,
+        oldest: report.oldest_by_tenant.into_iter().filter_map(decode_oldest).collect(),
+        dropping_tenants: report.dropping_tenants.iter().filter_map(|tenant| TenantId::new(tenant)).collect(),
+        has_uncovered_peer: report.has_uncovered_peer,
     }
 }
 
@@ -182,6 +264,19 @@ fn decode_time(at_ms: i64) -> TimestampMs {
 mod tests {
     use super::*;
     use crate::test_map::confirmation;
+
+    #[test]
+    fn a_report_arrives_as_it_was_sent() {
+        let oldest = OldestUnwritten { timestamp: TimestampMs(7), age: Duration::from_secs(3), is_draining: true };
+        let report = UnwrittenReport {
+            process: 1,
+            sequence: 2,
+            oldest: [(TenantId::anonymous(), oldest)].into(),
+            dropping_tenants: [TenantId::new("shop").unwrap()].into(),
+            has_uncovered_peer: true,
+        };
+        assert_eq!(decode_report(encode_report(&NodeId::new("a").unwrap(), report.clone())), report);
+    }
 
     #[test]
     fn a_stream_repeats_the_jobs_only_when_they_change() {

@@ -3,7 +3,7 @@
 //! Two scrapers write the same timestamps for a target, so covering needs no lease and no Raft leader. Each scraper
 //! streams a [`ScraperConfirmation`] to its two `watchers`. A watcher reports a silent peer to all scrapers (`peers`).
 //! Each of them then skips that peer on the hash ring ([`Cover`]), until the peer confirms again or the cluster map
-//! drops it. Rulers hold no alerts for a failure that was covered completely ([`covered_since`]).
+//! drops it. A scraper also reports to the rulers which scrapes it has not written yet ([`UnwrittenScrapes`]).
 //!
 //! [`Covering`] runs this for one scraper. The scraper itself starts the scrape loops.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
@@ -21,8 +21,10 @@ mod verdict;
 mod watchers;
 
 pub use cover::{CatchUp, Cover, CoveredTarget};
-pub use grpc::{CoveringService, GrpcCoveringTransport};
+pub use grpc::{CoveringService, GrpcCoveringTransport, ScrapeReportsService};
 pub use node::{Covering, CoveringInputs};
 pub use transport::{CoveredPeers, CoveringTransport, JobDigests, ScraperConfirmation, WatchResponse};
-pub use unwritten::{UnwrittenCounts, UnwrittenScrape, UnwrittenScrapes};
-pub use verdict::covered_since;
+pub use unwritten::{
+    OldestUnwritten, OnUnwrittenReport, ReportError, UNWRITTEN_AFTER, UNWRITTEN_WAIT_MAX, UnwrittenCounts,
+    UnwrittenReport, UnwrittenScrape, UnwrittenScrapes,
+};

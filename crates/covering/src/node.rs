@@ -1,19 +1,20 @@
 //! Runs covering for one scraper: sends its confirmations, follows those of its peers, and publishes its [`Cover`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use cluster::NodeId;
+use cluster::{ClusterMap, NodeId, NodeState, Role};
 use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt, future};
 use health::Problem;
 use membership::MapSource;
 use model::{Clock, DurationMs, TimeRange, TimestampMs};
 use parking_lot::Mutex;
+use process::StallDetector;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::cover::{COVERED_WITHIN, Cover, Silence};
 use crate::peers::{LISTED_AFTER_RETURN, Peers, SILENT_AFTER};
@@ -21,8 +22,11 @@ use crate::transport::{CoveredPeers, CoveringTransport, JobDigests, ScraperConfi
 use crate::unwritten::UnwrittenScrapes;
 use crate::verdict::covered_since;
 
+const EXIT_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between confirmations, and the pause before a failed stream is opened again.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(500);
+/// A stream without a message for this long is opened again. After a broken link, its connection may be dead.
+const STREAM_IDLE_MAX: Duration = Duration::from_secs(3);
 /// The pause before a peer of an earlier version is called again.
 const UNSUPPORTED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// A map older than this may not show failed nodes as down, because there is no Raft leader.
@@ -38,6 +42,8 @@ pub struct CoveringInputs {
     pub transport: Arc<dyn CoveringTransport>,
     /// The clock that schedules scrapes.
     pub clock: Clock,
+    /// A stalled process sends no confirmations.
+    pub stalls: StallDetector,
 }
 
 /// Covering for one scraper. Clones share it.
@@ -84,6 +90,7 @@ impl Covering {
     pub fn new(inputs: CoveringInputs) -> Covering {
         Covering(Arc::new(Shared {
             peers: Mutex::new(Peers::new(inputs.me.clone())),
+            unwritten: UnwrittenScrapes::for_process(inputs.process),
             inputs,
             reported: Notify::new(),
             jobs: Mutex::default(),
@@ -92,7 +99,6 @@ impl Covering {
             stopped: watch::Sender::new(false),
             pauses: Mutex::new(Pauses { awake_at: Instant::now(), resumed_at: None }),
             own_verdict: tokio::sync::Mutex::default(),
-            unwritten: UnwrittenScrapes::default(),
         }))
     }
 
@@ -109,6 +115,16 @@ impl Covering {
     /// Ends `run` and all streams of confirmations.
     pub fn stop(&self) {
         self.0.stopped.send_replace(true);
+    }
+
+    /// Ends the last report of [`Covering::run`], so that no rule waits for a scraper that has exited.
+    pub async fn report_exit(&self, loses_buffer: bool) {
+        let CoveringInputs { me, map, transport, .. } = &self.0.inputs;
+        let report = self.0.unwritten.last_report(loses_buffer);
+        let rulers = rulers_of(&map.map().borrow());
+        let sent = rulers.iter().map(|ruler| transport.report_unwritten(ruler, me, report.clone()));
+        // Cancel-safe because a report is complete or lost.
+        drop(timeout(EXIT_REPORT_TIMEOUT, FuturesUnordered::from_iter(sent).count()).await);
     }
 
     pub fn problems(&self) -> Vec<Problem> {
@@ -136,7 +152,7 @@ impl Covering {
         self.own_covered_since().await.filter(|since| *since < until).map(|since| TimeRange::new(since, until))
     }
 
-    /// Serves [`CoveringTransport::count_unwritten`].
+    /// The scrapes that [`Covering::run`] reports to the rulers.
     pub fn unwritten(&self) -> &UnwrittenScrapes {
         &self.0.unwritten
     }
@@ -147,7 +163,7 @@ impl Covering {
         let mut verdict = self.0.own_verdict.lock().await;
         if verdict.is_none_or(|(at, _)| at.elapsed() > SILENT_AFTER) {
             let map = map.map().borrow().clone();
-            let since = covered_since(&**transport, &map, &[me.clone()].into()).await;
+            let since = covered_since(&**transport, &map, me).await;
             *verdict = Some((Instant::now(), since));
         }
         verdict.and_then(|(_, since)| since)
@@ -176,8 +192,38 @@ impl Covering {
         self.0.peers.lock().covered()
     }
 
-    /// Sends confirmations, watches peers and publishes the cover. Returns after [`Covering::stop`].
+    /// Sends confirmations and reports, watches peers and publishes the cover. Returns after [`Covering::stop`].
     pub async fn run(self) {
+        tokio::select! {
+            biased;
+            () = self.watch_peers() => {}
+            // Cancel-safe because a report is complete or lost. It never ends.
+            () = self.report_to_rulers() => {}
+        }
+    }
+
+    /// Reports to each ruler by itself, so that one that hangs delays no other.
+    async fn report_to_rulers(&self) {
+        let CoveringInputs { me, map, transport, .. } = &self.0.inputs;
+        let mut map = map.map();
+        loop {
+            let rulers = rulers_of(&map.borrow_and_update());
+            let reporters = rulers
+                .iter()
+                .map(|ruler| self.0.unwritten.report_to(move |report| transport.report_unwritten(ruler, me, report)));
+            let mut reporters = FuturesUnordered::from_iter(reporters);
+            let rulers_changed = map.wait_for(|map| rulers_of(map) != rulers).map(|changed| changed.is_ok());
+            tokio::select! {
+                biased;
+                // Cancel-safe because each new reporter begins with a report.
+                true = rulers_changed => {}
+                Some(()) = reporters.next() => {}
+                else => return future::pending().await,
+            }
+        }
+    }
+
+    async fn watch_peers(&self) {
         let mut map = self.0.inputs.map.map();
         map.mark_changed();
         let mut streams = BTreeMap::new();
@@ -241,12 +287,16 @@ impl Covering {
         if !is_map_current {
             peers.on_outdated_map(now);
         }
-        peers.on_timer(now)
+        let silences = peers.on_timer(now);
+        let has_uncovered_peer = !is_map_current && peers.has_uncovered_peer(now);
+        drop(peers);
+        self.0.unwritten.set_has_uncovered_peer(has_uncovered_peer);
+        silences
     }
 
     fn confirm(&self) {
-        let CoveringInputs { process, clock, .. } = &self.0.inputs;
-        let is_live = self.0.peers.lock().is_live();
+        let CoveringInputs { process, clock, stalls, .. } = &self.0.inputs;
+        let is_live = !stalls.is_stalled() && self.0.peers.lock().is_live();
         let jobs = is_live.then(|| self.0.jobs.lock().clone());
         self.0.confirmation.send_replace(jobs.map(|jobs| ScraperConfirmation { process: *process, at: clock(), jobs }));
     }
@@ -257,7 +307,13 @@ impl Covering {
     }
 }
 
-/// Opens the stream of a peer's confirmations again whenever it fails.
+/// The rulers that may evaluate rules. One that is down does, if no other ruler has its groups.
+fn rulers_of(map: &ClusterMap) -> BTreeSet<NodeId> {
+    let rulers = map.nodes().filter(|(_, node)| node.roles.contains(Role::Ruler) && node.state != NodeState::Left);
+    rulers.map(|(id, _)| id.clone()).collect()
+}
+
+/// Opens the stream of a peer's confirmations again whenever it fails or is idle.
 fn watch_forever(transport: Arc<dyn CoveringTransport>, peer: NodeId) -> BoxStream<'static, WatchResponse> {
     let responses =
         stream::unfold((transport.watch(&peer), CONFIRMATION_INTERVAL), move |(mut responses, mut pause)| {
@@ -265,7 +321,8 @@ fn watch_forever(transport: Arc<dyn CoveringTransport>, peer: NodeId) -> BoxStre
             let peer = peer.clone();
             async move {
                 loop {
-                    match responses.next().await {
+                    // Cancel-safe because the stream is replaced.
+                    match timeout(STREAM_IDLE_MAX, responses.next()).await.ok().flatten() {
                         Some(confirmed @ WatchResponse::Confirmed(_)) => {
                             return Some((confirmed, (responses, CONFIRMATION_INTERVAL)));
                         }
@@ -295,6 +352,8 @@ async fn next_response(streams: &mut BTreeMap<NodeId, BoxStream<'static, WatchRe
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use super::*;
     use crate::test_map::{TestMap, node};
     use crate::testing::Network;
@@ -329,6 +388,55 @@ mod tests {
             sleep(Duration::from_millis(100)).await;
         }
         skipped.try_into().unwrap()
+    }
+
+    /// Runs the scrapers `a` and `b`, of which `a` stalls while the flag is set. Returns the peers that `b` covers for.
+    fn start_pair(network: &Network, is_stalled: &Arc<AtomicBool>) -> watch::Receiver<Cover> {
+        let began = Instant::now();
+        let clock: Clock = Arc::new(move || TimestampMs(i64::try_from(began.elapsed().as_millis()).unwrap()));
+        let map = watch::Sender::new(TestMap::new(&["a", "b"]).get());
+        let [a, b] = ["a", "b"].map(|name| network.add(&node(name), 1, map.subscribe(), clock.clone()));
+        let is_stalled = is_stalled.clone();
+        a.0.inputs
+            .stalls
+            .watch_disk(move || if is_stalled.load(Ordering::Relaxed) { Duration::MAX } else { Duration::ZERO });
+        let mut covers = b.cover();
+        tokio::spawn(async move {
+            while covers.changed().await.is_ok() {
+                covers.borrow().record_applied(&JobDigests::default());
+            }
+        });
+        let covers = b.cover();
+        tokio::spawn(future::join(a.run(), b.run()));
+        covers
+    }
+
+    async fn covers_after(seconds: u64, covers: &watch::Receiver<Cover>) -> bool {
+        sleep(Duration::from_secs(seconds)).await;
+        *covers.borrow() != Cover::default()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_that_a_broken_link_has_silenced_is_opened_again() {
+        let network = Network::default();
+        let covers = start_pair(&network, &Arc::default());
+        assert!(!covers_after(5, &covers).await);
+        network.block(&node("b"), &node("a"));
+        assert!(covers_after(10, &covers).await);
+        network.unblock_all();
+        assert!(!covers_after(5, &covers).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn peers_cover_for_a_stalled_scraper() {
+        let is_stalled = Arc::default();
+        let covers = start_pair(&Network::default(), &is_stalled);
+        assert!(!covers_after(5, &covers).await);
+        is_stalled.store(true, Ordering::Relaxed);
+        assert!(covers_after(3, &covers).await);
+        assert!(covers_after(10, &covers).await);
+        is_stalled.store(false, Ordering::Relaxed);
+        assert!(!covers_after(2, &covers).await);
     }
 
     #[tokio::test(start_paused = true)]

@@ -23,7 +23,9 @@ pub(crate) const SILENT_AFTER: Duration = Duration::from_secs(2);
 const BROKEN_AFTER: Duration = Duration::from_secs(30);
 /// A watcher continues this long after a new map has relieved it, until its successor has a confirmation.
 const WATCH_OVERLAP: Duration = Duration::from_secs(5);
-/// How long a silence is listed after the peer is back. Rulers may get the map that shows it as down that late.
+/// A Raft leader reassigns the targets of a silent peer within this time, even if it must be elected first.
+const REASSIGNED_WITHIN: Duration = Duration::from_secs(15);
+/// How long a silence is listed after the peer is back. The peer then checks which of its scrapes were covered.
 pub(crate) const LISTED_AFTER_RETURN: Duration = Duration::from_secs(15);
 
 pub(crate) struct Peers {
@@ -61,6 +63,7 @@ enum PeerState {
 struct SilentPeer {
     silence: Arc<Silence>,
     is_covering: bool,
+    since: Instant,
     /// Since when a current map has shown the peer as up.
     up_since: Instant,
 }
@@ -110,6 +113,8 @@ impl Peers {
                 let last = last.clone();
                 return Some(self.begin_silence(id, last, now));
             }
+            // A stream that was opened again repeats the last confirmation.
+            (PeerState::Silent(silent), WatchResponse::Confirmed(new)) if *new == silent.silence.last => return None,
             // The ticks since the last confirmation must be scraped, however soon the peer is back.
             (PeerState::Silent(silent), _) if silent.is_covering && !silent.silence.is_applied() => return None,
             (PeerState::Silent(SilentPeer { silence, .. }), _) => {
@@ -205,6 +210,11 @@ impl Peers {
         complete.map(|silence| (silence.peer.clone(), silence.last.at)).collect()
     }
 
+    /// Whether scrapes of a peer are still missed, although a Raft leader would have reassigned its targets by now.
+    pub(crate) fn has_uncovered_peer(&self, now: Instant) -> bool {
+        self.silent().any(|silent| now >= silent.since + REASSIGNED_WITHIN && !silent.silence.is_covered_completely())
+    }
+
     pub(crate) fn problems(&self, now: Instant) -> Vec<Problem> {
         let problem = |silent: &SilentPeer| {
             let peer = &silent.silence.peer;
@@ -230,7 +240,7 @@ impl Peers {
         let silence = Silence::new(id.clone(), last);
         let new = Peer { state: PeerState::Unknown, followed_until: now };
         self.followed.entry(id.clone()).or_insert(new).state =
-            PeerState::Silent(SilentPeer { silence: silence.clone(), is_covering: true, up_since: now });
+            PeerState::Silent(SilentPeer { silence: silence.clone(), is_covering: true, since: now, up_since: now });
         // Peers that are back must cover their part of this silence, so they no longer count as skipped.
         self.ended.retain(|other, ended| other != id && ended.returned_at.is_none());
         // The remaining scrapers could not bear the load. With three scrapers, it is more likely that this one is cut

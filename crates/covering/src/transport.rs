@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use model::{DurationMs, TimestampMs};
 
-use crate::unwritten::UnwrittenCounts;
+use crate::unwritten::{ReportError, UnwrittenCounts, UnwrittenReport};
 
 /// A scrape that began this shortly before a confirmation may not be written yet.
 pub(crate) const IN_FLIGHT: DurationMs = DurationMs(500);
@@ -36,7 +36,7 @@ pub enum WatchResponse {
     Unsupported,
 }
 
-/// Calls other scrapers.
+/// Calls scrapers and rulers.
 pub trait CoveringTransport: Send + Sync + 'static {
     /// Streams the confirmations of `peer`. The stream ends when the connection fails.
     fn watch(&self, peer: &NodeId) -> BoxStream<'static, WatchResponse>;
@@ -50,4 +50,11 @@ pub trait CoveringTransport: Send + Sync + 'static {
 
     /// Returns `None` if the call fails.
     fn count_unwritten(&self, scraper: &NodeId) -> BoxFuture<'static, Option<UnwrittenCounts>>;
+
+    fn report_unwritten(
+        &self,
+        ruler: &NodeId,
+        scraper: &NodeId,
+        report: UnwrittenReport,
+    ) -> BoxFuture<'static, Result<(), ReportError>>;
 }

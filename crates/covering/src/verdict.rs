@@ -1,6 +1,6 @@
-//! Checks with the remaining scrapers whether a failure has lost any scrape.
+//! Checks with the other scrapers whether they have covered for this one, so that it does not replace their samples.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{ClusterMap, NodeId, live_scrapers};
@@ -10,17 +10,17 @@ use model::TimestampMs;
 
 use crate::transport::{CoveredPeers, CoveringTransport, IN_FLIGHT};
 
-/// Timeout for the scrapers' responses. Rulers take over no rule group while they wait.
+/// Timeout for the scrapers' responses. Scrapes wait for them.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The time from which the other scrapers have scraped each tick of the `failed` ones. `None` if they have not, or do
-/// not respond in time.
-pub async fn covered_since(
+/// The time from which the other scrapers have scraped each tick of `me`. `None` if they have not, or do not respond in
+/// time.
+pub(crate) async fn covered_since(
     transport: &dyn CoveringTransport,
     map: &ClusterMap,
-    failed: &BTreeSet<NodeId>,
+    me: &NodeId,
 ) -> Option<TimestampMs> {
-    let remaining = Vec::from_iter(live_scrapers(map).filter(|id| !failed.contains(*id)));
+    let remaining = Vec::from_iter(live_scrapers(map).filter(|id| *id != me));
     let mut calls = FuturesUnordered::new();
     for scraper in remaining.iter().copied() {
         calls.push(transport.list_covered(scraper).map(move |covered| (scraper, covered)));
@@ -28,14 +28,14 @@ pub async fn covered_since(
     let collect = async {
         let mut witnesses = BTreeMap::<&NodeId, CoveredPeers>::new();
         while let Some((scraper, covered)) = calls.next().await {
-            if !failed.iter().all(|id| covered.contains_key(id)) {
+            if !covered.contains_key(me) {
                 continue;
             }
             witnesses.insert(scraper, covered);
             // The map shows the nodes of a failed zone as down one by one. The witnesses have skipped all of them.
             let is_skipped = |id: &NodeId| witnesses.values().all(|covered| covered.contains_key(id));
             if remaining.iter().all(|id| witnesses.contains_key(id) || is_skipped(id)) {
-                return witnesses.values().flat_map(|covered| failed.iter().map(|id| covered[id] - IN_FLIGHT)).max();
+                return witnesses.values().map(|covered| covered[me] - IN_FLIGHT).max();
             }
         }
         None
@@ -69,6 +69,15 @@ mod tests {
             unreachable!("a verdict only lists")
         }
 
+        fn report_unwritten(
+            &self,
+            _: &NodeId,
+            _: &NodeId,
+            _: crate::UnwrittenReport,
+        ) -> BoxFuture<'static, Result<(), crate::ReportError>> {
+            unreachable!("a verdict only lists")
+        }
+
         fn list_covered(&self, scraper: &NodeId) -> BoxFuture<'static, CoveredPeers> {
             match self.0.iter().find(|(name, _)| *name == scraper.as_str()) {
                 Some((_, peers)) => {
@@ -91,7 +100,7 @@ mod tests {
             (&[("b", "a d"), ("c", "a")], false),
             (&[], false),
         ] {
-            let since = covered_since(&Lists(lists), &map, &[node("a")].into()).await;
+            let since = covered_since(&Lists(lists), &map, &node("a")).await;
             assert_eq!(since, is_covered.then_some(TimestampMs(5)), "{lists:?}");
         }
     }

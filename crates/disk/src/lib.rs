@@ -4,6 +4,7 @@
 //! directory entries, run full, and fail. This crate caches nothing, knows no file format and starts no thread.
 #![expect(unsafe_code, reason = "memory maps of our own files (real.rs)")]
 
+mod hangs;
 mod real;
 mod sim;
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use hangs::hung_for;
 pub use real::{RealDisk, map_finished};
 pub use sim::SimDisk;
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use memmap2::{Mmap, MmapOptions, UncheckedAdvice};
 
+use crate::hangs::PENDING_WRITES;
 use crate::{Disk, File};
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -104,7 +105,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, folder: &Path) -> io::Result<()> {
-        fs::File::open(folder)?.sync_all()
+        PENDING_WRITES.sync(|| fs::File::open(folder)?.sync_all())
     }
 }
 
@@ -118,7 +119,7 @@ impl File for RealFile {
     }
 
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
-        self.file.write_all_at(data, offset)
+        PENDING_WRITES.write(|| self.file.write_all_at(data, offset))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -129,7 +130,7 @@ impl File for RealFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
+        PENDING_WRITES.sync(|| self.file.sync_data())
     }
 
     fn mapped(&self) -> Option<&[u8]> {

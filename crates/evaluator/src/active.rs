@@ -3,37 +3,59 @@
 //! each with a JSON object and a comma, or zeros. Writes are not synced to disk, so a crash of the machine may lose
 //! them.
 //!
+//! A thread copies the running queries to the file, so that no query waits for a disk that hangs. The file is up to
+//! [`WRITE_INTERVAL`] behind.
+//!
 //! Source: Prometheus `promql/query_logger.go`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::time::Duration;
 
 use json::put_text;
 use model::TimestampMs;
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use process::task;
 
 const FILE_NAME: &str = "queries.active";
 const SLOT_BYTES: usize = 1000;
+/// Pause of the thread before it adds entries. Most queries end sooner, and cost no write.
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The file and its free slots.
+/// The running queries. The thread ends with the last clone.
 #[derive(Clone, Debug)]
-pub struct ActiveQueries {
-    shared: Arc<Shared>,
-}
+pub struct ActiveQueries(Arc<Owner>);
+
+#[derive(Debug)]
+struct Owner(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    file: File,
-    /// Held only to push or pop a slot. Never longer than the number of slots in the file.
-    free: Mutex<Vec<usize>>,
+    /// Never held during a write.
+    slots: Mutex<Slots>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Slots {
+    free: Vec<usize>,
+    /// The slots that differ from the file, each with its entry. A free slot has none.
+    changes: BTreeMap<usize, Option<Vec<u8>>>,
+    /// The slots that have an entry in the file.
+    written: BTreeSet<usize>,
+    /// Whether the thread waits for a change.
+    is_idle: bool,
+    is_closed: bool,
 }
 
 /// A running query. Dropping it removes the entry.
 #[derive(Debug)]
 pub struct ActiveQuery {
-    shared: Arc<Shared>,
+    all: ActiveQueries,
     slot: usize,
 }
 
@@ -55,28 +77,71 @@ impl ActiveQueries {
         let file = File::create(&path)?;
         file.set_len(bytes as u64)?;
         file.write_all_at(b"[", 0)?;
-        let free = Mutex::new((0..slots).rev().collect());
-        Ok((ActiveQueries { shared: Arc::new(Shared { file, free }) }, unfinished))
+        let slots = Mutex::new(Slots { free: (0..slots).rev().collect(), ..Slots::default() });
+        let shared = Arc::new(Shared { slots, changed: Condvar::new() });
+        let of_thread = Arc::clone(&shared);
+        task::spawn_thread("active queries", move || of_thread.copy_to(&file))?;
+        Ok((ActiveQueries(Arc::new(Owner(shared))), unfinished))
     }
 
-    /// Writes an entry. Returns `None` if all slots are in use. If the write fails, the entry is missing, but the query
-    /// runs.
+    /// Adds an entry. Returns `None` if all slots are in use.
     pub fn begin(&self, query: &str, at: TimestampMs) -> Option<ActiveQuery> {
-        let slot = self.shared.free.lock().unwrap_or_else(PoisonError::into_inner).pop()?;
-        let entry = ActiveQuery { shared: self.shared.clone(), slot };
-        if let Err(e) = self.shared.file.write_all_at(&encode(query, at), offset(slot)) {
-            tracing::warn!(error = %e, "write active query failed");
+        let entry = encode(query, at);
+        let Owner(shared) = &*self.0;
+        let mut slots = shared.slots.lock();
+        let slot = slots.free.pop()?;
+        slots.changes.insert(slot, Some(entry));
+        if std::mem::take(&mut slots.is_idle) {
+            shared.changed.notify_one();
         }
-        Some(entry)
+        Some(ActiveQuery { all: self.clone(), slot })
     }
 }
 
 impl Drop for ActiveQuery {
     fn drop(&mut self) {
-        if let Err(e) = self.shared.file.write_all_at(&[0; SLOT_BYTES], offset(self.slot)) {
-            tracing::warn!(error = %e, "clear active query failed");
+        let Owner(shared) = &*self.all.0;
+        let mut slots = shared.slots.lock();
+        slots.free.push(self.slot);
+        slots.changes.remove(&self.slot);
+        // Without a pause, because the process may be about to end.
+        if slots.written.contains(&self.slot) {
+            slots.changes.insert(self.slot, None);
+            shared.changed.notify_one();
         }
-        self.shared.free.lock().unwrap_or_else(PoisonError::into_inner).push(self.slot);
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.0.slots.lock().is_closed = true;
+        self.0.changed.notify_one();
+    }
+}
+
+impl Shared {
+    fn copy_to(&self, file: &File) {
+        let mut slots = self.slots.lock();
+        while !slots.is_closed || !slots.changes.is_empty() {
+            if slots.changes.is_empty() {
+                slots.is_idle = true;
+                self.changed.wait(&mut slots);
+                slots.is_idle = false;
+            }
+            if slots.changes.values().all(Option::is_some) {
+                self.changed.wait_for(&mut slots, WRITE_INTERVAL);
+            }
+            let changes = std::mem::take(&mut slots.changes);
+            slots.written.retain(|slot| !changes.contains_key(slot));
+            slots.written.extend(changes.iter().filter(|(_, entry)| entry.is_some()).map(|(slot, _)| *slot));
+            MutexGuard::unlocked(&mut slots, || {
+                for (slot, entry) in changes {
+                    if let Err(error) = file.write_all_at(entry.as_deref().unwrap_or(&[0; SLOT_BYTES]), offset(slot)) {
+                        tracing::warn!(%error, "writing queries.active failed");
+                    }
+                }
+            });
+        }
     }
 }
 
@@ -123,8 +188,12 @@ mod tests {
 
     const AT: TimestampMs = TimestampMs(1_772_317_800_999);
 
-    /// The unfinished queries that a new process would find.
-    fn found(folder: &Path) -> Option<String> {
+    /// The unfinished queries that a new process would find, once the thread has written all changes.
+    fn found(log: &ActiveQueries, folder: &Path) -> Option<String> {
+        let is_written = |slots: &Slots| slots.is_idle && slots.changes.is_empty();
+        while !is_written(&log.0.0.slots.lock()) {
+            std::thread::yield_now();
+        }
         unfinished(&std::fs::read(folder.join(FILE_NAME)).unwrap())
     }
 
@@ -138,12 +207,12 @@ mod tests {
         assert_eq!(std::fs::metadata(folder.path().join(FILE_NAME)).unwrap().len(), 3001);
         drop(first);
         let left = r#"[{"query":"sum(\"\u003c\\n\")","timestamp_sec":1772317800}]"#;
-        assert_eq!(found(folder.path()).unwrap(), left);
+        assert_eq!(found(&log, folder.path()).unwrap(), left);
         // Simulates a crash: the slot was not cleared.
         let (_, after) = ActiveQueries::open(folder.path(), 2).unwrap();
         assert_eq!(after.unwrap(), left);
         drop(second);
-        assert_eq!(found(folder.path()), None);
+        assert_eq!(found(&log, folder.path()), None);
     }
 
     #[test]
@@ -156,9 +225,9 @@ mod tests {
         drop(a);
         let c = log.begin("c", AT).unwrap();
         let list = r#"[{"query":"c","timestamp_sec":1772317800},{"query":"b","timestamp_sec":1772317800}]"#;
-        assert_eq!(found(folder.path()).unwrap(), list);
+        assert_eq!(found(&log, folder.path()).unwrap(), list);
         drop((b, c));
-        assert_eq!(found(folder.path()), None);
+        assert_eq!(found(&log, folder.path()), None);
     }
 
     #[test]
@@ -167,7 +236,7 @@ mod tests {
         let (log, _) = ActiveQueries::open(folder.path(), 2).unwrap();
         for text in ["x".repeat(5000), "é".repeat(700), "<".repeat(999), "\u{2028}\"".repeat(400)] {
             let both = (log.begin(&text, AT).unwrap(), log.begin("short", AT).unwrap());
-            let list: serde_json::Value = serde_json::from_str(&found(folder.path()).unwrap()).unwrap();
+            let list: serde_json::Value = serde_json::from_str(&found(&log, folder.path()).unwrap()).unwrap();
             let queries: Vec<&str> = list.as_array().unwrap().iter().map(|e| e["query"].as_str().unwrap()).collect();
             let [query] = queries[..].iter().filter(|q| **q != "short").collect::<Vec<_>>()[..] else {
                 panic!("{queries:?}")

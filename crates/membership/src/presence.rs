@@ -5,7 +5,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{ClusterCommand, Features, JoiningNode, Replica, Roles, RuleGroupId, TenantsNews, TenantsReporter, Zone};
+use cluster::{
+    ClusterCommand, Features, JoiningNode, NodeId, Replica, Roles, RuleGroupId, TenantsNews, TenantsReporter, Zone,
+};
 use futures::future::BoxFuture;
 use process::task;
 use proto::v1::{
@@ -131,6 +133,8 @@ pub struct RoleStatus {
     pub flags: Option<proto::v1::GivenFlags>,
     pub work: proto::v1::Work,
     pub load: BTreeMap<process::LimitedResource, f64>,
+    /// A stalled node sends no heartbeat, so that its work moves. See [`process::StallDetector`].
+    pub is_stalled: bool,
 }
 
 pub type StatusSource = Arc<dyn Fn() -> RoleStatus + Send + Sync>;
@@ -447,7 +451,10 @@ async fn heartbeat(
         let map_version = caller.map_version();
         let cluster = cluster.clone();
         let node = Some(node.clone());
-        let RoleStatus { ingester, compactor, wanted, redirected_nodes, flags, work, load } = status();
+        let RoleStatus { ingester, compactor, wanted, redirected_nodes, flags, work, load, is_stalled } = status();
+        if is_stalled {
+            continue;
+        }
         let held_map = caller.held_map();
         let problems = news.problems.get().map(ClusterProblems::report).unwrap_or_default();
         let clock_ms = news.clock.wall().0;
@@ -488,7 +495,8 @@ async fn heartbeat(
                 news.summaries.send_replace(reply.summaries);
                 news.raft_members.send_replace(reply.raft_members);
                 if let Some(problems) = news.problems.get() {
-                    problems.on_reply(reply.problems);
+                    let reached = reply.standby.iter().flat_map(|standby| &standby.reached_ingesters);
+                    problems.on_reply(reply.problems, reached.filter_map(|name| NodeId::new(name)).collect());
                 }
                 if let Some(reach) = news.reach.get() {
                     reach.on_reply(reply.standby);

@@ -8,6 +8,7 @@ mod map_checks;
 mod reports;
 pub(crate) mod work;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +55,8 @@ struct State {
     /// When a leader last responded, or the node started.
     last_response_at: Instant,
     of_others: Vec<ListedProblem>,
+    /// The ingesters that are down, but respond to some node.
+    reached_ingesters: BTreeSet<NodeId>,
     onsets: Onsets,
     /// Whether the last report of this node had `NarthexRaftLogSlow`.
     has_slow_disk: bool,
@@ -70,6 +73,7 @@ impl ClusterProblems {
         let state = State {
             last_response_at: Instant::now(),
             of_others: Vec::new(),
+            reached_ingesters: BTreeSet::new(),
             onsets: Onsets::default(),
             has_slow_disk: false,
         };
@@ -94,13 +98,14 @@ impl ClusterProblems {
     /// Only a leader rejects a duplicate node, so that rejection shows that there is one.
     pub(crate) fn on_rejection(&self, status: &tonic::Status) {
         if status.code() == tonic::Code::AlreadyExists {
-            self.on_reply(Vec::new());
+            self.on_reply(Vec::new(), BTreeSet::new());
         }
     }
 
     /// Takes the leader's reply to a heartbeat. Older rulers reply without problems.
-    pub(crate) fn on_reply(&self, problems: Vec<v1::Problem>) {
+    pub(crate) fn on_reply(&self, problems: Vec<v1::Problem>, reached_ingesters: BTreeSet<NodeId>) {
         let mut state = self.view.state.lock();
+        state.reached_ingesters = reached_ingesters;
         state.last_response_at = Instant::now();
         let all = decode_problems(problems, self.clock.wall()).into_iter();
         state.of_others = all.filter_map(|listed| listed.without_reporter(self.view.own.as_str())).collect();
@@ -110,12 +115,13 @@ impl ClusterProblems {
 impl View {
     fn problems(&self, now: TimestampMs) -> Vec<ListedProblem> {
         let map = self.map.borrow().clone();
-        let checked = map_checks::problems_of(&map);
         let mut state = self.state.lock();
         let is_alone = state.last_response_at.elapsed() > REPORT_AGE_MAX;
         if is_alone {
             state.of_others.clear();
+            state.reached_ingesters.clear();
         }
+        let checked = map_checks::problems_of(&map, &state.reached_ingesters);
         let leaderless =
             is_alone.then(|| if state.has_slow_disk { no_leader_with_slow_disk() } else { no_leader(&map) });
         let mut list = state.onsets.update(checked.into_iter().chain(leaderless), now);

@@ -140,9 +140,10 @@ impl NodeReachability {
         self.probed(&map).map(|(id, _)| id).filter(is_known).map(|id| (id.clone(), state.reaches(id))).collect()
     }
 
-    /// Whether some scraper has targets, and cannot store their samples.
-    pub fn loses_scrapes(&self) -> bool {
-        self.0.state.lock().standby().is_some_and(|standby| standby.loses_scrapes)
+    /// Whether an ingester that is down responds to some node.
+    pub fn is_reached(&self, ingester: &NodeId) -> bool {
+        let state = self.0.state.lock();
+        state.standby().is_some_and(|standby| standby.reached_ingesters.iter().any(|name| name == ingester.as_str()))
     }
 
     /// Why users should turn to another distributor or querier. If no other does better, this one stays ready: its

@@ -6,8 +6,10 @@ pub mod clock;
 mod line_log;
 mod load;
 mod metrics;
+mod output;
 mod pool;
 pub mod rounds;
+mod stall;
 pub mod task;
 mod timers;
 
@@ -19,7 +21,9 @@ use tokio::sync::watch;
 pub use line_log::LineLog;
 pub use load::{LimitedResource, ResourceUtilisation};
 pub use metrics::{Metrics, ProcessStats, SummaryFamily, SummaryMetric};
+pub use output::{OutputBehind, OutputThread};
 pub use pool::{ComputePool, Priority, STACK_BYTES};
+pub use stall::StallDetector;
 pub use timers::Timers;
 
 /// The facilities that all components of a process share. Clones share everything. The default has no memory limit.

@@ -100,6 +100,12 @@ pub fn spawn_thread(name: &str, work: impl FnOnce() + Send + 'static) -> std::io
     })
 }
 
+/// Starts the thread of an [`OutputThread`](crate::OutputThread). A failure could not be logged, so none is noticed.
+#[expect(clippy::disallowed_methods, reason = "threads are started here")]
+pub(crate) fn spawn_output_thread(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+    std::thread::Builder::new().name("output".to_owned()).spawn(work).map(drop)
+}
+
 /// Starts a task that is part of one request, connection or write. A panic fails only that operation.
 pub fn spawn_short<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     spawn_short_on(&Handle::current(), work)

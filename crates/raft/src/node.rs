@@ -399,12 +399,6 @@ impl RaftNode {
         self.rule_groups.clone()
     }
 
-    /// What the owner of a rule group has last committed under `key`, as far as this node has applied it.
-    pub fn committed_alert(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.rule_groups().group(group)?.alerts.get(key).cloned()
-    }
-
     /// A rule group with everything that its owner has committed, as far as this node has applied it.
     pub fn committed_group(&self, group: RuleGroupId) -> Option<Arc<cluster::RuleGroupRecord>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).rule_groups().group(group).cloned()

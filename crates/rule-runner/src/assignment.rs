@@ -23,10 +23,10 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::commits::{CommitOutcome, Commits, EvaluationCommit, Propose};
 use crate::grid::{EvaluationGrid, GRID_KEY};
-use crate::group_loop::{FAILOVER_MAX, MISSED_ALERTS_MAX, OwnershipTerm};
-use crate::outage_detector::OutageDetector;
-use crate::outage_tracker::Recorders;
+use crate::group_loop::{FAILOVER_MAX, MISSED_ALERTS_MAX};
+use crate::recorders::Recorders;
 use crate::runner::{AssignedGroup, GroupKey, Runner, key_of};
+use crate::term::OwnershipTerm;
 
 /// How often the ruler checks whether it still follows the control plane, and whether its clock is right.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,9 +46,6 @@ pub trait ControlPlaneView: Send + Sync {
     /// [`ClusterRuler::map`] can be newer, because it also comes from other nodes.
     fn applied_map_version(&self) -> MapVersion;
 
-    /// What the owner of a group has last committed under `key`.
-    fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>>;
-
     /// A group with everything that its owner has committed. `None` on a non-voting node, whose copy is stale.
     fn committed_group(&self, group: RuleGroupId) -> Option<Arc<RuleGroupRecord>>;
 
@@ -58,8 +55,8 @@ pub trait ControlPlaneView: Send + Sync {
     /// Whether a ruler is cut off from ingesters or stores that another ruler reaches.
     fn stands_by(&self, ruler: &NodeId) -> bool;
 
-    /// Whether a scraper that is up cannot store its samples.
-    fn loses_scrapes(&self) -> bool;
+    /// Whether the leader gets the heartbeats of a node, or another node reaches it. False without a leader.
+    fn is_alive(&self, node: &NodeId) -> bool;
 }
 
 /// A ruler and its view of the cluster.
@@ -70,7 +67,7 @@ pub struct ClusterRuler {
     pub map: watch::Receiver<Arc<ClusterMap>>,
     pub rule_groups: watch::Receiver<Arc<RuleGroups>>,
     pub control_plane: Arc<dyn ControlPlaneView>,
-    /// Finds out whether the failure of a scraper was covered, and which scrapes are buffered.
+    /// Polls the scrapers of version 0.9.
     pub scrapers: Arc<dyn covering::CoveringTransport>,
     pub propose: Propose,
     pub clock: ClusterClock,
@@ -120,8 +117,8 @@ impl ClusterGroups {
     pub async fn run(&self, runner: &Runner, stopped: watch::Receiver<bool>) {
         tokio::select! {
             () = self.follow_assignments(runner, stopped) => {}
-            // Cancel-safe because it only reads. It never ends.
-            () = runner.shared.scrape_buffers.poll(&self.ruler.map, &*self.ruler.scrapers) => {}
+            // Cancel-safe because it only reads.
+            never = runner.shared.poll_scrapers_of_0_9(self.ruler.map.clone(), &*self.ruler.scrapers) => match never {}
         }
     }
 
@@ -129,15 +126,13 @@ impl ClusterGroups {
         let mut definitions = self.definitions.subscribe();
         let mut map = self.ruler.map.clone();
         let mut rule_groups = self.ruler.rule_groups.clone();
-        let mut outages = OutageDetector::default();
         // The assignment that the runner was last given. Several things can change at once, so the cause of a wake-up
         // says nothing.
         let mut assigned: Option<(Arc<GroupDefinitions>, (u64, bool))> = None;
         let mut connected_at = runner.now();
-        let mut was_losing_scrapes = false;
         // The version of the last map in which this ruler was not up.
         let mut last_down_version = MapVersion::default();
-        runner.outages().connect(Arc::clone(&self.ruler.control_plane));
+        runner.shared.control_plane.get_or_init(|| Arc::clone(&self.ruler.control_plane));
         while !*stopped.borrow() {
             let defined = definitions.borrow_and_update().clone();
             // Read before `groups`, so that those are at least as new.
@@ -149,26 +144,8 @@ impl ClusterGroups {
             if !is_current {
                 connected_at = runner.now();
             }
-            let loses_scrapes = self.ruler.control_plane.loses_scrapes();
-            if loses_scrapes {
-                runner.shared.scrape_buffers.request_poll();
-            } else if was_losing_scrapes {
-                runner.shared.scrape_buffers.record_outage(|_| true);
-            }
-            was_losing_scrapes = loses_scrapes;
-            // The groups of a failed node start after this, so that their first evaluation finds the outage.
-            outages.observe_failures(&observed, &*self.ruler.scrapers, runner).await;
-            outages.observe(&observed, is_current, loses_scrapes, runner.now(), runner.outages());
-            if is_current {
-                let map = map.borrow().clone();
-                for group in membership::groups_without_quorum(&map) {
-                    let is_held_up = |tenant: &model::TenantId| map.writes_to(tenant, group);
-                    if !map.has_failed_over(group) {
-                        runner.shared.scrape_buffers.record_outage(is_held_up);
-                    }
-                    runner.shared.senders.backlogs.lock().record_lost_quorum(is_held_up, runner.now());
-                }
-            }
+            // The groups of a failed node start after this, so that their first evaluation finds a gap.
+            runner.shared.observe_scrapers(&observed, is_current);
             let is_paused =
                 defined.as_ref().is_some_and(|defined| defined.tenants.pause == Some(TenancyPause::FileMissing));
             if is_paused {
@@ -188,7 +165,7 @@ impl ClusterGroups {
                 let state = (groups.version(), is_up);
                 let is_same = |(old, old_state): &(_, (u64, bool))| Arc::ptr_eq(old, &defined) && *old_state == state;
                 if !assigned.as_ref().is_some_and(is_same) {
-                    runner.outages().set_recorders(Arc::clone(&defined.recorders));
+                    runner.shared.set_recorders(Arc::clone(&defined.recorders));
                     let mut own = self.assigned(runner, &defined, &groups, connected_at);
                     // An all-in-one node that is cut off from the leader gets the map from others. It must not continue
                     // beside the next owner: it is slower, skips other evaluations, and gives alerts a second start.
@@ -339,13 +316,14 @@ impl ClusterGroups {
             let due = TimeNs(evaluated_at) + definition.interval + runner.shared.evaluation_lag(definition);
             let was_unscraped = is_equal_node && connected_at.is_past(due, FAILOVER_MAX);
             let term = OwnershipTerm {
+                tenant: definition.tenant.clone(),
                 group: id,
                 number,
                 commits,
                 evaluated_at,
                 takes_over: true,
                 was_unscraped,
-                deletions,
+                uncommitted: deletions,
                 grid,
             };
             AssignedGroup { definition: definition.clone(), term, states }

@@ -30,7 +30,7 @@ impl GrantAlert {
             return;
         }
         let firing = self.0.get_or_insert_with(|| {
-            let problem = shared.senders.list(problem(group));
+            let problem = shared.group_problems.list(problem(group));
             warn!(description = problem.description, "a federated rule group lacks a grant");
             Firing { problem, starts_at: at, sent_at: None }
         });

@@ -5,8 +5,9 @@
 //! (`alert_log.rs`), so that they continue after a restart. In a cluster, the control plane decides which ruler
 //! evaluates a group (`assignment.rs`), and has the state (`commits.rs`), so that another ruler can continue.
 //!
-//! No failure of the storage resolves an alert (`outage_tracker.rs`, `outage_detector.rs`, `keep_firing.rs`), nor does
-//! a failure of other rulers (`stand_in.rs`). Nor do samples that their senders have not delivered yet (`senders.rs`).
+//! An evaluation waits for samples that are on their way (`waiting.rs`), and firing alerts are sent again meanwhile
+//! (`keep_firing.rs`), also for rulers that have failed (`stand_in.rs`). If samples stay missing, alerts are held
+//! (`holds.rs`).
 //!
 //! Each group belongs to a tenant, whose series it reads and writes (`rule_files.rs` decides which tenant owns a file).
 //! A federated group reads its source tenants instead, if the tenants file grants them (`sources.rs`). [`Manager`]
@@ -16,6 +17,7 @@
 mod alert_log;
 mod alert_thread;
 mod assignment;
+mod backlogs;
 mod blind;
 mod commits;
 mod diagnoses;
@@ -25,23 +27,22 @@ pub mod fuzzing;
 mod grant_alert;
 mod grid;
 mod group_loop;
+mod holds;
 mod keep_firing;
 mod manager;
 mod metrics;
-mod outage_detector;
-mod outage_tracker;
 mod pace;
 mod problem_alerts;
 mod problems;
-mod retries;
+mod recorders;
 mod rule_files;
 mod runner;
-mod scrape_buffers;
-mod senders;
 mod sources;
 mod stand_in;
 mod storage;
 mod stored_groups;
+mod term;
+mod waiting;
 
 pub use alert_log::{AlertLog, AlertLogError, CommitError, SavedStates};
 pub use assignment::{ClusterGroups, ClusterRuler, ControlPlaneView};
@@ -52,4 +53,4 @@ pub use storage::{EvaluatorStorage, QueryOptions, Storage, StorageError};
 pub use stored_groups::check_stored_interval;
 
 #[cfg(test)]
-mod outage_tests;
+mod gap_tests;

@@ -173,7 +173,7 @@ impl Manager {
         let parse = settings.parse;
         let runner = Runner::new(settings, dependencies, saved, process);
         if let Some(sites) = sites {
-            runner.shared.senders.sites.get_or_init(|| sites);
+            runner.shared.sites.get_or_init(|| sites);
         }
         let not_loaded = Mutex::default();
         let configured = tokio::sync::Mutex::default();
@@ -276,6 +276,11 @@ impl Manager {
             Some(_) | None => return false,
         }
         cluster.inherit(&saved.states, alive_at, self.runner.now()).await
+    }
+
+    /// See [`Runner::on_unwritten_report`].
+    pub fn on_unwritten_report(&self) -> covering::OnUnwrittenReport {
+        self.runner.on_unwritten_report()
     }
 
     pub fn tenants(&self) -> &Tenants {

@@ -28,8 +28,8 @@ pub(crate) struct Pace {
     definition: Arc<GroupDefinition>,
     /// The durations of the last evaluations since the group was on time, including their commits.
     durations: VecDeque<DurationMs>,
-    /// How long the current evaluation has waited for commits that did not succeed.
-    commit_wait: DurationMs,
+    /// How long the current evaluation has waited for the storage, or for commits that did not succeed.
+    wait: DurationMs,
     problem: Arc<GroupProblem>,
 }
 
@@ -41,7 +41,7 @@ impl LateGroups {
             groups.retain(|group| group.strong_count() > 0);
         }
         groups.push(Arc::downgrade(&problem));
-        Pace { definition, durations: VecDeque::new(), commit_wait: DurationMs::ZERO, problem }
+        Pace { definition, durations: VecDeque::new(), wait: DurationMs::ZERO, problem }
     }
 
     pub(crate) fn problems(&self) -> Vec<Problem> {
@@ -57,7 +57,7 @@ impl Pace {
         if self.durations.len() == EVALUATIONS {
             self.durations.pop_front();
         }
-        let began = began.to_ms() + std::mem::take(&mut self.commit_wait);
+        let began = began.to_ms() + std::mem::take(&mut self.wait);
         self.durations.push_back((now.to_ms() - began).max(DurationMs::ZERO));
         if lag < interval {
             self.durations.clear();
@@ -69,10 +69,10 @@ impl Pace {
         };
     }
 
-    /// Leaves the wait for a commit that did not succeed out of the duration of the current evaluation. Otherwise the
-    /// group would skip evaluations, which the next owner makes up, and alerts would get a second start.
-    pub(crate) fn add_commit_wait(&mut self, wait: DurationMs) {
-        self.commit_wait.0 += wait.0;
+    /// Leaves a wait out of the duration of the current evaluation. Otherwise the group would skip evaluations, which
+    /// the next owner makes up, and alerts would get a second start.
+    pub(crate) fn add_wait(&mut self, wait: DurationMs) {
+        self.wait.0 += wait.0;
     }
 
     /// Ends the problem, because another one names the cause.

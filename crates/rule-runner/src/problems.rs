@@ -1,15 +1,39 @@
 //! Health problems of rules and notifications.
 
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use health::{Problem, ProblemName};
+use health::{Problem, ProblemName, ProblemRegistry};
 use model::{DurationMs, TenantId};
 use notifier::{AlertmanagerFailure, EmptyEntry};
+use parking_lot::Mutex;
 use rules::{GroupDefinition, GroupStatus};
 use tracing::warn;
 
 use crate::blind::FailingRule;
+
+/// The problems that rule groups own, and send to their tenant.
+pub(crate) struct GroupProblems(Arc<Mutex<Vec<Weak<Problem>>>>);
+
+impl GroupProblems {
+    pub(crate) fn new(health: &ProblemRegistry) -> GroupProblems {
+        let problems = Arc::<Mutex<Vec<Weak<Problem>>>>::default();
+        let listed = Arc::clone(&problems);
+        health.add_source(move || {
+            Vec::from_iter(listed.lock().iter().filter_map(Weak::upgrade).map(Arc::unwrap_or_clone))
+        });
+        GroupProblems(problems)
+    }
+
+    /// Lists a problem until the result is dropped.
+    pub(crate) fn list(&self, problem: Problem) -> Arc<Problem> {
+        let problem = Arc::new(problem);
+        let mut problems = self.0.lock();
+        problems.retain(|listed| listed.strong_count() > 0);
+        problems.push(Arc::downgrade(&problem));
+        problem
+    }
+}
 
 /// The field `tenant` of a log line, which the default tenant does not have.
 pub(crate) fn named(tenant: &TenantId) -> Option<&str> {

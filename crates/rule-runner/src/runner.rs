@@ -1,11 +1,12 @@
 //! All groups, and the effect of a reload. Source: `Manager.Update` of `rules/manager.go`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cluster::RuleGroupRecord;
+use covering::OnUnwrittenReport;
 use limits::{Budget, MemoryPurpose};
 use model::{DurationMs, Labels, TenantId};
 use parking_lot::{Mutex, RwLock};
@@ -14,6 +15,7 @@ use promql::ParseOptions;
 use rules::{
     AlertChange, AlertStates, GroupDefinition, GroupStatus, Notification, RuleGroupState, SendSettings, TimeNs,
 };
+use sites::Sites;
 use template::ExternalUrl;
 use tenants::{FairSemaphore, Rates, Tenants};
 use tokio::sync::{Semaphore, watch};
@@ -21,16 +23,19 @@ use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use crate::alert_log::{AlertLog, SavedStates};
+use crate::assignment::ControlPlaneView;
+use crate::backlogs::Backlogs;
 use crate::blind::BlindRules;
 use crate::diagnoses::DiagnosisBudget;
-use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, OwnershipTerm, StoppedGroup, external_url};
+use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, StoppedGroup, external_url};
+use crate::holds::{GapLog, GroupGaps};
 use crate::metrics::AlerterMetrics;
-use crate::outage_tracker::{OutageTracker, Recorders};
 use crate::pace::LateGroups;
-use crate::problems::{self, named};
-use crate::scrape_buffers::ScrapeBuffers;
-use crate::senders::SenderTracker;
+use crate::problems::{self, GroupProblems, named};
+use crate::recorders::Recorders;
 use crate::storage::Storage;
+use crate::term::OwnershipTerm;
+use crate::waiting::{GroupProgress, ScrapeReports};
 
 /// How often the alert WAL records that groups are being evaluated. After a restart, the time without evaluations is
 /// overestimated by up to this interval.
@@ -68,7 +73,7 @@ pub struct RunnerSettings {
     pub expands_inline: bool,
     /// The lookback of queries.
     pub lookback: DurationMs,
-    /// Whether alerts wait for samples that senders have not delivered yet.
+    /// Whether evaluations and alerts wait for samples that senders have not delivered yet.
     pub holds_alerts: bool,
     /// Whether the problems of Narthex are sent as alerts.
     pub sends_problems: bool,
@@ -123,10 +128,17 @@ pub(crate) struct RunnerShared {
     pub(crate) blind: BlindRules,
     pub(crate) late: LateGroups,
     pub(crate) diagnosis_budget: DiagnosisBudget,
-    pub(crate) outages: Arc<OutageTracker>,
-    pub(crate) scrape_buffers: ScrapeBuffers,
-    pub(crate) senders: SenderTracker,
-    /// This process knows no outage before this time.
+    pub(crate) group_problems: GroupProblems,
+    /// Not set in a single process.
+    pub(crate) control_plane: OnceLock<Arc<dyn ControlPlaneView>>,
+    /// Senders hold no alert until this is set.
+    pub(crate) sites: OnceLock<Arc<Sites>>,
+    recorders: Mutex<Arc<Recorders>>,
+    pub(crate) progress: GroupProgress,
+    pub(crate) scrapes: ScrapeReports,
+    /// The lock is held only briefly, and never across an await.
+    pub(crate) backlogs: Mutex<Backlogs>,
+    pub(crate) gaps: GapLog,
     pub(crate) started_at: TimeNs,
     /// True while the ruler has no majority. Another one may then have resolved its alerts, so it repeats none that it
     /// cannot evaluate, and `stand_in` renews them.
@@ -164,11 +176,23 @@ impl RunnerShared {
         *self.query_offset.lock()
     }
 
+    /// How far before its time an evaluation of the group queries. Never negative.
+    pub(crate) fn query_offset_of(&self, group: &GroupDefinition) -> DurationMs {
+        group.query_offset.unwrap_or_else(|| self.query_offset()).max(DurationMs::ZERO)
+    }
+
+    pub(crate) fn recorders(&self) -> Arc<Recorders> {
+        Arc::clone(&self.recorders.lock())
+    }
+
+    pub(crate) fn set_recorders(&self, recorders: Arc<Recorders>) {
+        *self.recorders.lock() = recorders;
+    }
+
     /// How long after their timestamps the evaluations of a group start. The newest scrapes are written in that time.
     pub(crate) fn evaluation_lag(&self, group: &GroupDefinition) -> DurationMs {
         let lag = self.settings.evaluation_lag.min(DurationMs(group.interval.0 / LAG_OF_INTERVAL));
-        let query_offset = group.query_offset.unwrap_or_else(|| self.query_offset());
-        DurationMs(lag.0.saturating_sub(query_offset.0).clamp(0, lag.0))
+        DurationMs((lag.0 - self.query_offset_of(group).0).max(0))
     }
 
     /// See [`SendSettings::period`].
@@ -268,9 +292,14 @@ impl Runner {
             blind,
             late,
             diagnosis_budget: DiagnosisBudget::default(),
-            outages: Arc::default(),
-            scrape_buffers: ScrapeBuffers::default(),
-            senders: SenderTracker::new(&process.health),
+            group_problems: GroupProblems::new(&process.health),
+            control_plane: OnceLock::new(),
+            sites: OnceLock::new(),
+            recorders: Mutex::default(),
+            progress: GroupProgress::default(),
+            scrapes: ScrapeReports::default(),
+            backlogs: Mutex::default(),
+            gaps: GapLog::default(),
             started_at: (dependencies.now)(),
             is_alone: AtomicBool::new(false),
             external_url: external_url(&settings.external_url),
@@ -307,8 +336,14 @@ impl Runner {
         *self.shared.link_url.lock() = url.into();
     }
 
-    pub(crate) fn outages(&self) -> &OutageTracker {
-        &self.shared.outages
+    /// Takes the reports of scrapers, for as long as the runner exists.
+    pub fn on_unwritten_report(&self) -> OnUnwrittenReport {
+        let shared = Arc::downgrade(&self.shared);
+        Arc::new(move |scraper, report| {
+            if let Some(shared) = shared.upgrade() {
+                shared.record_unwritten(scraper, report);
+            }
+        })
     }
 
     pub(crate) fn now(&self) -> TimeNs {
@@ -321,7 +356,7 @@ impl Runner {
         self.set_query_offset(query_offset);
         let saved = self.saved.lock().take();
         let keys = definitions.iter().flat_map(GroupDefinition::stored_keys).collect();
-        self.outages().set_recorders(Arc::new(Recorders::new(&definitions)));
+        self.shared.set_recorders(Arc::new(Recorders::new(&definitions)));
         let mut old = std::mem::take(&mut *self.groups.write());
         let mut groups = BTreeMap::new();
         for definition in definitions {
@@ -331,10 +366,15 @@ impl Runner {
                 before => {
                     let definition = Arc::new(definition);
                     let first = match &saved {
-                        Some(saved) => self.first(&definition, saved).with_outages(&saved.states),
+                        Some(saved) => self.first(&definition, saved),
                         None => RuleGroupState::new(Arc::clone(&definition)),
                     };
-                    self.start(first, before, None)
+                    self.start(
+                        first,
+                        saved.as_ref().map_or(&AlertStates::default(), |saved| &saved.states),
+                        before,
+                        None,
+                    )
                 }
             };
             groups.insert(key, running);
@@ -364,8 +404,8 @@ impl Runner {
             let running = match before {
                 Some(running) if running.definition.is_same(&definition) => running,
                 before => {
-                    let first = self.taken_over(Arc::new(definition), &term, &states).with_outages(&states);
-                    self.start(first, before, Some(term))
+                    let first = self.taken_over(Arc::new(definition), &term, &states);
+                    self.start(first, &states, before, Some(term))
                 }
             };
             groups.insert(key, running);
@@ -407,6 +447,7 @@ impl Runner {
     fn start(
         &self,
         first: RuleGroupState,
+        stored: &AlertStates,
         before: Option<RunningGroup>,
         mut term: Option<OwnershipTerm>,
     ) -> RunningGroup {
@@ -419,6 +460,7 @@ impl Runner {
         let own_status = Arc::clone(&status);
         let shared = Arc::clone(&self.shared);
         let of_group = Arc::clone(&definition);
+        let mut gaps = GroupGaps::restore(&definition, stored, self.now());
         let task = task::spawn("rule group", async move {
             let mut group = first;
             if let Some(before) = before {
@@ -428,12 +470,13 @@ impl Runner {
                     if let Some(term) = &mut term {
                         (term.evaluated_at, term.takes_over) = (old.evaluated_at, false);
                         term.grid = old.grid;
-                        term.deletions = old.group.states().deletions(&of_group);
+                        term.uncommitted = old.group.states().deletions(&of_group);
                     }
                     group = old.group.reloaded(of_group);
+                    gaps = old.gaps;
                 }
             }
-            GroupLoop::new(group, shared, own_status, term, stopping).run().await
+            GroupLoop::new(group, gaps, shared, own_status, term, stopping).run().await
         });
         RunningGroup { definition, term: number, status, stop, task }
     }
@@ -442,8 +485,8 @@ impl Runner {
     fn first(&self, definition: &Arc<GroupDefinition>, saved: &SavedStates) -> RuleGroupState {
         let now = self.shared.now();
         let RunnerSettings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
-        if saved.alive_at.is_some_and(|alive_at| now.is_past(alive_at, UNNOTICED_STOP)) {
-            self.shared.record_stop(definition, now);
+        if let Some(alive_at) = saved.alive_at.filter(|alive_at| now.is_past(*alive_at, UNNOTICED_STOP)) {
+            self.shared.record_stop(definition, alive_at);
         }
         match saved.alive_at {
             Some(alive_at) if !now.is_past(alive_at, for_outage_tolerance) => {

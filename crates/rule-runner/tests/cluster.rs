@@ -5,10 +5,14 @@
 
 #[path = "cluster/failover.rs"]
 mod failover;
-#[path = "cluster/outages.rs"]
-mod outages;
+#[path = "cluster/gaps.rs"]
+mod gaps;
 #[path = "cluster/pace.rs"]
 mod pace;
+#[path = "cluster/scrapers.rs"]
+mod scrapers;
+#[path = "cluster/waiting.rs"]
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -67,11 +71,13 @@ fn groups() -> Vec<GroupDefinition> {
     load("r.yml", &text, &LoadOptions::default()).unwrap().groups
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StorageState {
     Works,
     Rejects,
     Hangs,
+    /// Queries work, as when the WALs of two ingesters hang.
+    HangsWrites,
 }
 
 /// What all rulers share: time, series, Alertmanager and the control plane.
@@ -101,6 +107,8 @@ struct SimulatedCluster {
     without_storage: Mutex<Option<&'static str>>,
     /// A ruler that reaches the storage and gets the map, but not the leader. Its queries take three seconds.
     without_leader: Mutex<Option<String>>,
+    /// A ruler that has had no leader for so long that its map is not current.
+    outdated: Mutex<Option<String>>,
     /// What the leader concludes from the reports of nodes.
     standby: Mutex<Standby>,
     /// Whether rulers join with all roles.
@@ -108,6 +116,8 @@ struct SimulatedCluster {
     evaluation_lag: Mutex<DurationMs>,
     /// The scrapers that cover for each other.
     scrapers: covering::testing::Network,
+    /// How far the clocks of nodes are ahead, without the leader noticing.
+    clock_steps: Mutex<BTreeMap<String, DurationMs>>,
 }
 
 impl SimulatedCluster {
@@ -136,10 +146,12 @@ impl SimulatedCluster {
             query_time: Mutex::default(),
             without_storage: Mutex::default(),
             without_leader: Mutex::default(),
+            outdated: Mutex::default(),
             standby: Mutex::default(),
             has_equal_nodes: Mutex::default(),
             evaluation_lag: Mutex::default(),
             scrapers: covering::testing::Network::default(),
+            clock_steps: Mutex::default(),
         };
         let cluster = ClusterId(1);
         let partition_count = 4;
@@ -156,6 +168,19 @@ impl SimulatedCluster {
 
     fn now(&self) -> TimeNs {
         TimeNs(START.0 * 1_000_000 + i64::try_from(self.began.elapsed().as_nanos()).unwrap())
+    }
+
+    fn clock_of(&self, name: &str) -> TimestampMs {
+        self.now().to_ms() + self.clock_steps.lock().unwrap().get(name).copied().unwrap_or_default()
+    }
+
+    /// Adds a group with one ingester.
+    fn add_ingester(&self) {
+        self.join("ingester", Role::Ingester);
+        let growth = || cluster::next_growth(&self.map.borrow());
+        while let Some(command) = growth() {
+            self.apply(&command);
+        }
     }
 
     fn apply(&self, command: &ClusterCommand) -> ClusterCommandOutcome {
@@ -226,7 +251,7 @@ impl Connection {
 
 impl Connection {
     /// Waits as long as a call to the storage takes. It fails if the connections stay cut.
-    async fn wait_for_response(&self) -> Result<(), StorageError> {
+    async fn wait_for_response(&self, hangs_in: &[StorageState]) -> Result<(), StorageError> {
         let limit = Duration::from_secs(self.delay(1, 10));
         let passed = tokio::time::timeout(limit, self.pass()).await;
         passed.map_err(|_| no_response())?;
@@ -235,9 +260,9 @@ impl Connection {
             return Err(no_response());
         }
         let mut storage = self.simulated.storage.subscribe();
-        let responded = storage.wait_for(|state| *state != StorageState::Hangs);
+        let responded = storage.wait_for(|state| !hangs_in.contains(state));
         match tokio::time::timeout(Duration::from_secs(30), responded).await {
-            Ok(Ok(state)) if *state == StorageState::Works => Ok(()),
+            Ok(Ok(state)) if *state != StorageState::Rejects => Ok(()),
             _ => Err(no_response()),
         }
     }
@@ -249,7 +274,7 @@ fn no_response() -> StorageError {
 
 impl ControlPlaneView for Connection {
     fn is_current(&self) -> bool {
-        true
+        self.simulated.outdated.lock().unwrap().as_ref() != Some(&self.name)
     }
 
     fn has_leader_contact(&self) -> bool {
@@ -258,10 +283,6 @@ impl ControlPlaneView for Connection {
 
     fn applied_map_version(&self) -> MapVersion {
         *self.applied_map.lock().unwrap()
-    }
-
-    fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {
-        self.simulated.state.lock().unwrap().rule_groups().group(group)?.alerts.get(key).cloned()
     }
 
     fn committed_group(&self, group: RuleGroupId) -> Option<Arc<cluster::RuleGroupRecord>> {
@@ -276,8 +297,8 @@ impl ControlPlaneView for Connection {
         self.simulated.standby.lock().unwrap().nodes.contains(&ruler.to_string())
     }
 
-    fn loses_scrapes(&self) -> bool {
-        self.simulated.standby.lock().unwrap().loses_scrapes
+    fn is_alive(&self, node: &NodeId) -> bool {
+        self.has_leader_contact() && self.simulated.map.borrow().is_node_up(node)
     }
 }
 
@@ -295,7 +316,7 @@ impl Storage for Connection {
     ) -> BoxFuture<'a, Result<Value, StorageError>> {
         let fails = *self.simulated.failing_query.lock().unwrap() == Some(&**text);
         async move {
-            self.wait_for_response().await?;
+            self.wait_for_response(&[StorageState::Hangs]).await?;
             let usual_time = *self.simulated.query_time.lock().unwrap();
             let query_time = if self.is_without_leader() { Duration::from_secs(3) } else { usual_time };
             if !query_time.is_zero() {
@@ -314,7 +335,7 @@ impl Storage for Connection {
 
     fn write<'a>(&'a self, writes: &'a [RuleWrite]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         async move {
-            self.wait_for_response().await?;
+            self.wait_for_response(&[StorageState::Hangs, StorageState::HangsWrites]).await?;
             for write in writes {
                 for sample in &write.samples {
                     // Samples that exist already are rejected or have no effect.
@@ -326,7 +347,7 @@ impl Storage for Connection {
                 }
                 self.end(&write.ended, write.at).await?;
             }
-            self.wait_for_response().await?;
+            self.wait_for_response(&[StorageState::Hangs, StorageState::HangsWrites]).await?;
             Ok(vec![Vec::new(); writes.len()])
         }
         .boxed()
@@ -409,6 +430,7 @@ impl Connection {
 struct Ruler {
     cut: watch::Sender<bool>,
     process: Process,
+    runner: Arc<Runner>,
 }
 
 impl Drop for Ruler {
@@ -424,7 +446,8 @@ fn start(simulated: &Arc<SimulatedCluster>, name: &str) -> Ruler {
 /// Starts a ruler whose clock is ahead by `offset`. The leader finds the clocks of `wrong_rulers` to be off.
 fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: DurationMs, wrong_rulers: &[&str]) -> Ruler {
     let cluster = simulated.clone();
-    let clock = ClusterClock::new(move || cluster.now().to_ms() + offset);
+    let node = name.to_owned();
+    let clock = ClusterClock::new(move || cluster.clock_of(&node) + offset);
     let wrong_rulers = wrong_rulers.iter().map(|ruler| (*ruler).to_owned()).collect();
     clock
         .on_reply(Some(Clocks { is_pending: false, time_ms: simulated.now().to_ms().0, wrong_rulers }), Instant::now());
@@ -460,14 +483,31 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
         ..RunnerSettings::default()
     };
     let process = Process::default();
-    let runner = Runner::new(settings, dependencies, SavedStates::default(), &process);
+    let runner = Arc::new(Runner::new(settings, dependencies, SavedStates::default(), &process));
+    simulated.scrapers.add_ruler(&replica(name).node, runner.on_unwritten_report());
+    let running = runner.clone();
     let groups_of_ruler = ClusterGroups::new(ruler);
     groups_of_ruler.define(simulated.groups.clone(), Arc::default());
     drop(tokio::spawn(async move {
         let (_running, stopped) = watch::channel(false);
-        groups_of_ruler.run(&runner, stopped).await;
+        groups_of_ruler.run(&running, stopped).await;
     }));
-    Ruler { cut, process }
+    Ruler { cut, process, runner }
+}
+
+async fn seconds(count: u64) {
+    sleep(Duration::from_secs(count)).await;
+}
+
+/// Starts a scraper that only reports the scrapes which a test marks as unwritten.
+fn start_reporting(simulated: &Arc<SimulatedCluster>, name: &str) -> covering::Covering {
+    simulated.join(name, Role::Scraper);
+    let clock = simulated.clone();
+    let clock = Arc::new(move || clock.now().to_ms());
+    let process = simulated.now().0.unsigned_abs();
+    let covering = simulated.scrapers.add(&replica(name).node, process, simulated.map.subscribe(), clock);
+    drop(tokio::spawn(covering.clone().run()));
+    covering
 }
 
 /// Does what the leader does when a ruler is silent for `time`.

@@ -24,7 +24,7 @@ pub struct Alert {
     pub active_at: TimeNs,
     /// When the alert started to fire.
     pub fired_at: Option<TimeNs>,
-    /// When the element disappeared, while `keep_firing_for` keeps the alert firing.
+    /// When the element disappeared, while `keep_firing_for` or a hold keeps the alert active.
     pub keep_firing_since: Option<TimeNs>,
     /// When the alert resolved.
     pub resolved_at: Option<TimeNs>,

@@ -10,7 +10,7 @@ use template::{ExternalUrl, Query, Sample};
 use crate::definition::{AlertingDefinition, GroupDefinition, RuleDefinition};
 use crate::error::RuleError;
 use crate::group::{RuleSample, elements_of, value_of};
-use crate::holds::{self, Holds};
+use crate::holds::{Holds, unless_held};
 
 /// Name of the series with active alerts.
 pub(crate) const ALERTS: &str = "ALERTS";
@@ -19,10 +19,8 @@ pub(crate) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
 pub(crate) const ALERT_NAME: &str = "alertname";
 const ALERT_STATE: &str = "alertstate";
 
-const HELD_BY_OUTAGE: &str = "Data may be missing after an outage of Narthex.";
-
 /// Alerts of a rule by their labels.
-pub(crate) type Alerts = BTreeMap<Labels, Alert>;
+pub type Alerts = BTreeMap<Labels, Alert>;
 
 /// What templates need from the server.
 #[derive(Clone, Copy)]
@@ -56,12 +54,11 @@ impl AlertingDefinition {
 }
 
 impl AlertEvaluation<'_> {
-    /// The alerts after this evaluation, whose query returned `elements`. Active alerts without an element do not change
-    /// if `is_kept` returns true. `texts` are the expanded templates of all elements.
+    /// The alerts after this evaluation, whose query returned `elements`. `texts` are the expanded templates of all
+    /// elements.
     pub(crate) fn next_alerts(
         &self,
         alerts: &Alerts,
-        is_kept: impl Fn(&Alert) -> bool,
         holds: Option<&dyn Holds>,
         elements: &[VectorSample],
         texts: Vec<String>,
@@ -70,12 +67,10 @@ impl AlertEvaluation<'_> {
         let delays = self.alerting.delays();
         let mut seen: HashSet<Labels> = HashSet::with_capacity(elements.len());
         let mut next = Alerts::new();
-        let unless_held = |old: Option<&Alert>, mut new: Alert| {
-            new.held_because = None;
-            if let Some(holds) = holds {
-                holds::apply(holds, &self.rule.expr, old, &mut new, self.at);
+        let mut insert = |old: Option<&Alert>, new: Option<Alert>| {
+            if let Some(alert) = unless_held(holds, old, new, self.at) {
+                next.insert(alert.labels.clone(), alert);
             }
-            new
         };
         for element in elements {
             let new = self.alert_of(element, &mut texts);
@@ -87,17 +82,11 @@ impl AlertEvaluation<'_> {
                 Some(old) => old.seen(new, delays, self.at),
                 None => new.held(delays, self.at),
             };
-            next.insert(alert.labels.clone(), unless_held(old, alert));
+            insert(old, Some(alert));
         }
-        let unseen = alerts.values().filter(|alert| !seen.contains(&alert.labels));
-        next.extend(unseen.filter_map(|alert| {
-            let alert = if alert.is_active() && is_kept(alert) {
-                Alert { held_because: Some(HELD_BY_OUTAGE.into()), ..alert.clone() }
-            } else {
-                unless_held(Some(alert), alert.unseen(delays, self.at)?)
-            };
-            Some((alert.labels.clone(), alert))
-        }));
+        for alert in alerts.values().filter(|alert| !seen.contains(&alert.labels)) {
+            insert(Some(alert), alert.unseen(delays, self.at));
+        }
         Ok(next)
     }
 

@@ -1,5 +1,7 @@
 //! Annotations that change how Narthex treats a rule. They are no keys of the rule, because Prometheus rejects unknown keys.
 
+use model::DurationMs;
+
 use crate::definition::{GroupDefinition, RuleDefinition};
 
 const HOLD: &str = "narthex_hold";
@@ -11,7 +13,13 @@ impl RuleDefinition {
         self.annotation(MAY_BE_EMPTY).and_then(parse_bool) == Some(true)
     }
 
-    /// Whether the alerts never wait for senders or for a grant, as a dead man's switch needs.
+    /// Whether a silent site holds the alerts. A dead man's switch must resolve then, and has no `for`.
+    pub fn is_held_by_sites(&self) -> bool {
+        let has_for = self.alerting().is_some_and(|alerting| alerting.for_duration > DurationMs::ZERO);
+        self.annotation(HOLD).and_then(parse_bool).unwrap_or(has_for)
+    }
+
+    /// Whether the alerts are never held for senders or for a grant.
     pub fn opts_out_of_holds(&self) -> bool {
         self.annotation(HOLD).and_then(parse_bool) == Some(false)
     }

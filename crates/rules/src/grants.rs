@@ -3,55 +3,14 @@
 //! The whole federated group fails, because a result without one source would be silently wrong. Its firing alerts, and
 //! those over its recorded series, are held for a while. Only the alerts of the source without a grant resolve.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
-use config::tenants::TENANT_LABEL;
-use model::{DurationMs, Labels, TenantId};
-use promql::ast::Expr;
 use rule_status::{Alert, AlertState, TimeNs};
 
 use crate::alerting::Alerts;
-use crate::definition::{GroupDefinition, RuleDefinition};
+use crate::definition::GroupDefinition;
 use crate::dependencies::may_read;
-use crate::holds::Holds;
+use crate::holds::{Holds, unless_held};
 
-/// Maximum time for which a missing grant holds an alert. It equals the hold for a silent site.
-const HOLD_MAX: DurationMs = DurationMs::hours(1);
-
-/// Holds the firing alerts of a rule with [`RuleDefinition::ungranted_inputs`], in the evaluation at `at`.
-#[derive(Debug)]
-pub struct GrantHolds {
-    ungranted: BTreeSet<TenantId>,
-    reason: Arc<str>,
-    at: TimeNs,
-    others: Option<Arc<dyn Holds>>,
-}
-
-impl GrantHolds {
-    /// Adds these holds to `others`, if the rule needs them.
-    pub fn add_to(others: Option<Arc<dyn Holds>>, rule: &RuleDefinition, at: TimeNs) -> Option<Arc<dyn Holds>> {
-        let Some(source) = rule.ungranted_inputs.first() else { return others };
-        let reason = format!("A federated rule group fails, because its source tenant {source} is not granted.").into();
-        Some(Arc::new(GrantHolds { ungranted: rule.ungranted_inputs.clone(), reason, at, others }))
-    }
-}
-
-impl Holds for GrantHolds {
-    fn keeps_firing(&self, alert: &Labels, missed_at: TimeNs) -> Option<Arc<str>> {
-        let is_ungranted = self.ungranted.iter().any(|name| alert.get(TENANT_LABEL) == Some(name.as_str()));
-        if !is_ungranted && !self.at.is_past(missed_at, HOLD_MAX) {
-            return Some(Arc::clone(&self.reason));
-        }
-        self.others.as_ref()?.keeps_firing(alert, missed_at)
-    }
-
-    fn keeps_pending(&self, expr: &Expr) -> Option<Arc<str>> {
-        self.others.as_ref()?.keeps_pending(expr)
-    }
-}
-
-/// Extends [`RuleDefinition::ungranted_inputs`] to the owner's rules that read the series of such a rule, directly or
+/// Extends [`ungranted_inputs`](crate::RuleDefinition::ungranted_inputs) to the owner's rules that read the series of such a rule, directly or
 /// through others. Call it after [`GroupDefinition::apply_tenants`].
 pub fn propagate_missing_grants(groups: &mut [GroupDefinition]) {
     let mut pending = Vec::new();
@@ -89,15 +48,9 @@ impl GroupDefinition {
 
 /// The alerts after an evaluation at `at` that has failed for a missing grant. No alert changes its state.
 pub(crate) fn hold_alerts(alerts: &Alerts, holds: Option<&dyn Holds>, at: TimeNs) -> Alerts {
-    let mut next = alerts.clone();
-    for Alert { labels, state, keep_firing_since, held_because, .. } in next.values_mut() {
-        // This field is stored, so a restart or another ruler does not extend the hold.
-        let missed_at = keep_firing_since.unwrap_or(at);
-        let holds = holds.filter(|_| *state == AlertState::Firing);
-        *held_because = holds.and_then(|holds| holds.keeps_firing(labels, missed_at));
-        if held_because.is_some() {
-            *keep_firing_since = Some(missed_at);
-        }
-    }
-    next
+    let hold = |alert: &Alert| {
+        let held = unless_held(holds.filter(|_| alert.state == AlertState::Firing), Some(alert), None, at);
+        held.unwrap_or_else(|| Alert { held_because: None, ..alert.clone() })
+    };
+    alerts.iter().map(|(labels, alert)| (labels.clone(), hold(alert))).collect()
 }

@@ -20,7 +20,6 @@ use crate::expansion::RuleResult;
 use crate::grants;
 use crate::holds::Holds;
 use crate::memory::{self, alert_bytes, series_bytes};
-use crate::outage::OutageState;
 use crate::recording;
 use crate::restore::SETTLING_EVALUATIONS;
 use crate::sending::SendSettings;
@@ -33,7 +32,7 @@ use crate::state::AlertChange;
 /// evaluation takes every rule through [`RuleGroupState::decide`], [`RuleGroupState::apply`],
 /// [`RuleGroupState::written`] and [`RuleGroupState::notify`]. [`RuleGroupState::reloaded`] carries the state over to a
 /// changed definition, and [`RuleGroupState::into_series`] returns the series to end when the group is removed. Only
-/// alerts and outages survive a restart, through the changes that the caller stores.
+/// alerts survive a restart, through the changes that the caller stores.
 #[derive(Debug)]
 pub struct RuleGroupState {
     definition: Arc<GroupDefinition>,
@@ -48,10 +47,10 @@ pub struct RuleGroupState {
 #[derive(Debug, Default)]
 pub(crate) struct RuleState {
     pub(crate) alerts: Alerts,
-    /// Number of evaluations in which alerts stay active without their elements, because data may be missing after a
-    /// start.
+    /// Number of evaluations for which [`RuleGroupState::is_settling`] is still true.
     pub(crate) settling: u8,
-    pub(crate) outage: OutageState,
+    /// The last evaluation that failed for missing data.
+    lacked_data_at: Option<TimeNs>,
     /// Whether series of alerts are not written yet, because their values from before the start must be read first.
     pub(crate) is_restoring: bool,
     /// Series written by the last evaluation.
@@ -155,7 +154,7 @@ impl RuleGroupState {
             let continued = self.definition.rules.iter().zip(&mut old).find(|(r, s)| s.is_some() && rule.continues(r));
             let Some((old_rule, continued)) = continued else { continue };
             let continued = continued.take().expect("it was found there");
-            (state.series, state.outage) = (continued.series, continued.outage);
+            state.series = continued.series;
             state.reservation = continued.reservation;
             state.selectors = continued.selectors.reloaded(&old_rule.expr, &rule.expr);
             if rule.alerting().is_some() && old_rule.alerting().is_some() {
@@ -177,6 +176,26 @@ impl RuleGroupState {
 
     pub fn firing_alerts(&self) -> impl Iterator<Item = &Alert> {
         self.rules.iter().flat_map(|rule| rule.alerts.values()).filter(|alert| alert.state == AlertState::Firing)
+    }
+
+    /// Whether the rule has pending or firing alerts.
+    pub fn has_active_alerts(&self, rule: usize) -> bool {
+        self.rules[rule].alerts.values().any(Alert::is_active)
+    }
+
+    /// Whether the input of a rule may still be incomplete, after a long stop or the return of a grant.
+    pub fn is_settling(&self, rule: usize) -> bool {
+        self.rules[rule].settling > 0
+    }
+
+    /// Records that the evaluation of a rule at `at` has failed for missing data. Its alerts are sent anyway, so that
+    /// the Alertmanager does not resolve them.
+    pub fn record_missing_data(&mut self, rule: usize, at: TimeNs) {
+        self.rules[rule].lacked_data_at = Some(at);
+    }
+
+    pub fn lacks_data(&self, rule: usize, at: TimeNs) -> bool {
+        self.rules[rule].lacked_data_at == Some(at)
     }
 
     /// The time at which queries of an evaluation at `at` are evaluated, and the timestamp of the resulting samples.
@@ -243,10 +262,7 @@ impl RuleGroupState {
         decision: &mut RuleDecision,
     ) {
         let state = &self.rules[decision.rule];
-        let is_kept = |alert: &Alert| {
-            state.settling > 0 || state.outage.current.is_some_and(|outage| outage.holds_alert(alert, evaluation.at))
-        };
-        let mut next = match evaluation.next_alerts(&state.alerts, is_kept, holds, elements, texts) {
+        let mut next = match evaluation.next_alerts(&state.alerts, holds, elements, texts) {
             Ok(next) => next,
             Err(error) => {
                 decision.samples = Err(error);
@@ -317,12 +333,12 @@ impl RuleGroupState {
     }
 
     /// Returns the alerts that must be sent after the evaluation of a rule at `at`, and marks them as sent. As in
-    /// Prometheus, returns none if the evaluation failed, unless it failed [for missing data](Group::lacks_data). A
+    /// Prometheus, returns none if the evaluation failed, unless it failed [for missing data](Self::record_missing_data). A
     /// group that lacks a grant sends its held alerts.
     pub fn notify(&mut self, rule: usize, at: TimeNs, sending: &SendSettings<'_>) -> Vec<Notification> {
-        let RuleState { alerts, evaluated_at, outage, .. } = &mut self.rules[rule];
+        let RuleState { alerts, evaluated_at, lacked_data_at, .. } = &mut self.rules[rule];
         let definition = &self.definition.rules[rule];
-        let sends_all = *evaluated_at == Some(at) || outage.is_open();
+        let sends_all = *evaluated_at == Some(at) || *lacked_data_at == Some(at);
         if definition.alerting().is_none() || !sends_all && !self.definition.lacks_grant() {
             return Vec::new();
         }

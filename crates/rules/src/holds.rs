@@ -1,38 +1,46 @@
-//! Holds: reasons why single alerts do not change, although the result of their query says so.
+//! Holds: an alert does not change, although the result of its query says so. The caller decides which alerts are held.
 
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use model::Labels;
-use promql::ast::Expr;
 use rule_status::{Alert, AlertState, TimeNs};
 
-/// What the caller knows about samples that may still be on their way. Reasons are whole sentences.
+/// The holds of one rule in one evaluation.
 pub trait Holds: Debug + Send + Sync {
-    /// Why a firing alert does not resolve. `missed_at` is the first evaluation without its element.
-    fn keeps_firing(&self, alert: &Labels, missed_at: TimeNs) -> Option<Arc<str>>;
-
-    /// Why no alert of this expression begins to fire.
-    fn keeps_pending(&self, expr: &Expr) -> Option<Arc<str>>;
+    /// Why the alert must not change, in whole sentences.
+    fn cause(&self, alert: &Alert, transition: Transition) -> Option<Arc<str>>;
 }
 
-/// Reverts the change of an alert from `old` to `new` at the time `at`, if the alert is held.
-pub(crate) fn apply(holds: &dyn Holds, expr: &Expr, old: Option<&Alert>, new: &mut Alert, at: TimeNs) {
-    match (old.filter(|old| old.state == AlertState::Firing), new.state) {
-        (Some(old), AlertState::Inactive) => {
-            // This field is stored, so another ruler waits for the same samples.
+/// A change of an alert that can be held.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transition {
+    Fire,
+    /// A firing alert resolves, or a pending one is deleted. `missed_at` is the first evaluation without its element.
+    End {
+        missed_at: TimeNs,
+    },
+}
+
+/// The alert after the evaluation at `at`, which would change it from `old` to `new`. `None` if it does not exist.
+pub(crate) fn unless_held(
+    holds: Option<&dyn Holds>,
+    old: Option<&Alert>,
+    new: Option<Alert>,
+    at: TimeNs,
+) -> Option<Alert> {
+    let new = new.map(|new| Alert { held_because: None, ..new });
+    let Some(holds) = holds else { return new };
+    match (old.filter(|old| old.is_active()), new) {
+        (Some(old), new) if new.as_ref().is_none_or(|new| !new.is_active()) => {
+            // This field is stored, so a restart or another ruler does not extend the hold.
             let missed_at = old.keep_firing_since.unwrap_or(at);
-            if let Some(reason) = holds.keeps_firing(&old.labels, missed_at) {
-                *new = Alert { keep_firing_since: Some(missed_at), held_because: Some(reason), ..old.clone() };
-            }
+            let Some(cause) = holds.cause(old, Transition::End { missed_at }) else { return new };
+            Some(Alert { keep_firing_since: Some(missed_at), held_because: Some(cause), ..old.clone() })
         }
-        (None, AlertState::Firing) => {
-            if let Some(reason) = holds.keeps_pending(expr) {
-                new.state = AlertState::Pending;
-                new.fired_at = None;
-                new.held_because = Some(reason);
-            }
+        (old, Some(new)) if new.state == AlertState::Firing && old.is_none_or(|old| old.state != new.state) => {
+            let Some(cause) = holds.cause(&new, Transition::Fire) else { return Some(new) };
+            Some(Alert { state: AlertState::Pending, fired_at: None, held_because: Some(cause), ..new })
         }
-        (Some(_), AlertState::Pending | AlertState::Firing) | (None, AlertState::Inactive | AlertState::Pending) => {}
+        (_, new) => new,
     }
 }

@@ -31,7 +31,6 @@ mod group;
 mod holds;
 mod load;
 mod memory;
-mod outage;
 mod preview;
 mod recording;
 mod restore;
@@ -41,17 +40,16 @@ pub mod simulation;
 mod state;
 mod tenancy;
 
-pub use alerting::{TemplateContext, template_samples};
+pub use alerting::{Alerts, TemplateContext, template_samples};
 pub use config::rule_files::RuleFileError;
 pub use definition::{AlertingDefinition, GroupDefinition, RuleDefinition, RuleKind};
 pub use dependencies::{SharedSelector, batches, reads, shared_selectors};
 pub use error::RuleError;
 pub use expansion::{EVALUATION_STEPS_MAX, RuleResult};
-pub use grants::{GrantHolds, propagate_missing_grants};
+pub use grants::propagate_missing_grants;
 pub use group::{RejectedSample, RuleDecision, RuleGroupState, RuleSample, RuleWrite};
-pub use holds::Holds;
+pub use holds::{Holds, Transition};
 pub use load::{LoadOptions, LoadedFile, load, load_failing_group, load_group, load_group_within, load_wrapped};
-pub use outage::Outage;
 pub use preview::{AlertPreview, Episode, PreviewError, PreviewOptions, PreviewOutcome};
 pub use restore::ForState;
 pub use rule_status::{

@@ -70,10 +70,9 @@ impl RuleGroupState {
 
     /// Moves the times that a clock has left in the future back to `now`. Otherwise alerts would neither fire, resolve
     /// nor be sent before then. Firing alerts keep firing.
-    pub fn set_back(&mut self, now: TimeNs, query_offset: DurationMs) {
+    pub fn set_back(&mut self, now: TimeNs) {
         let definition = Arc::clone(self.definition());
         for (rule, state) in definition.rules.iter().zip(&mut self.rules) {
-            state.outage.current = state.outage.current.map(|outage| outage.not_after(now + query_offset));
             let Some(alerting) = rule.alerting() else { continue };
             for alert in state.alerts.values_mut() {
                 if alert.state == AlertState::Firing && alert.fired_at > Some(now) {

@@ -18,7 +18,6 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::alerting::Alerts;
 use crate::definition::GroupDefinition;
 use crate::group::RuleGroupState;
-use crate::outage::Outage;
 
 /// Identifies an alerting rule in all processes: a hash of tenant, file, group, name, labels, and the number of earlier rules
 /// in the group with the same name and labels.
@@ -65,28 +64,29 @@ impl GroupDefinition {
         RuleKey(if self.tenant.is_anonymous() { key } else { self.hash_in_tenant(&key.to_le_bytes()) })
     }
 
-    /// The keys under which the alerts and outages of the rules are stored.
+    /// The key under which the gaps of the group's rules are stored, as alerts. No rule has it.
+    pub fn gaps_key(&self) -> RuleKey {
+        RuleKey(self.hash_in_tenant(&self.id().to_le_bytes()))
+    }
+
+    /// The keys under which the state of the group is stored. State under other keys is deleted.
     pub fn stored_keys(&self) -> impl Iterator<Item = RuleKey> + '_ {
-        (0..self.rules.len()).map(|rule| self.rule_key(rule)).flat_map(|key| [key, key.outage_key()])
+        (0..self.rules.len()).map(|rule| self.rule_key(rule)).chain([self.gaps_key()])
     }
 }
 
 impl RuleGroupState {
-    /// The alerts and the stored outages of all rules.
+    /// The alerts of all rules.
     pub fn states(&self) -> AlertStates {
         let key = |rule| self.definition().rule_key(rule);
         let rules = self.rules.iter().enumerate().filter(|(_, rule)| !rule.alerts.is_empty());
-        let mut states = AlertStates { rules: rules.map(|(i, rule)| (key(i), rule.alerts.clone())).collect() };
-        for (i, rule) in self.rules.iter().enumerate().filter(|(_, rule)| rule.outage.stored.is_some()) {
-            states.apply(Outage::change(key(i), rule.outage.stored));
-        }
-        states
+        AlertStates { rules: rules.map(|(i, rule)| (key(i), rule.alerts.clone())).collect() }
     }
 }
 
 impl AlertChange {
     /// The changes from `old` to `new`, without values that every evaluation expands again.
-    pub(crate) fn between(rule: RuleKey, old: &Alerts, new: &Alerts) -> Vec<AlertChange> {
+    pub fn between(rule: RuleKey, old: &Alerts, new: &Alerts) -> Vec<AlertChange> {
         let changed = new.values().filter(|alert| old.get(&alert.labels).is_none_or(|old| !old.stands_like(alert)));
         let changed = changed.map(|alert| (&alert.labels, Some(alert.clone())));
         let removed = old.keys().filter(|labels| !new.contains_key(labels)).map(|labels| (labels, None));
@@ -230,7 +230,7 @@ impl AlertStates {
         })
     }
 
-    pub(crate) fn for_rule(&self, rule: RuleKey) -> Option<&Alerts> {
+    pub fn for_rule(&self, rule: RuleKey) -> Option<&Alerts> {
         self.rules.get(&rule)
     }
 }

@@ -9,7 +9,7 @@ use template::ExternalUrl;
 use crate::simulation::{EvaluationOutput, Settings, Simulation};
 use crate::{
     Alert, AlertChange, AlertState, AlertStates, EvaluationSchedule, EvaluationSlot, GroupDefinition, LoadOptions,
-    Outage, RuleGroupState, RuleResult, TemplateContext, TimeNs, load, shared_selectors,
+    RuleGroupState, RuleKey, RuleResult, TemplateContext, TimeNs, Transition, load, shared_selectors,
 };
 
 const FIRES: &str =
@@ -79,38 +79,30 @@ fn for_goes_on_through_a_restart() {
 }
 
 #[test]
-fn an_alert_outlives_the_missing_data_after_a_long_stop_and_then_ends() {
-    let mut fixture = Fixture::new(FIRES, "m 1x5 _x30");
-    (0..=4).for_each(|minute| drop(fixture.evaluate(minute)));
-    let fired_at = fixture.alerts()[0].fired_at;
-    fixture.restart(20);
-    for minute in [24, 25] {
-        let done = fixture.evaluate(minute);
-        assert_eq!(fixture.alert(), Some((AlertState::Firing, 0)), "{minute}");
-        assert!(done.notifications.iter().all(|n| n.ends_at > at(minute)), "{minute}: nothing has ended");
+fn a_rule_settles_for_two_evaluations_after_a_long_stop() {
+    for (downtime, expected) in [(2, [false; 3]), (20, [true, true, false])] {
+        let mut fixture = Fixture::new(FIRES, "m 1x30");
+        (0..=4).for_each(|minute| drop(fixture.evaluate(minute)));
+        fixture.restart(downtime);
+        let is_settling_at = |minute| {
+            let is_settling = fixture.group.is_settling(0);
+            fixture.evaluate(downtime + minute);
+            is_settling
+        };
+        assert_eq!([4, 5, 6].map(is_settling_at), expected);
     }
-    let done = fixture.evaluate(26);
-    assert_eq!(fixture.alert(), None);
-    assert_eq!((done.notifications[0].ends_at, Some(done.notifications[0].starts_at)), (at(26), fired_at));
-    assert_eq!(done.notifications[0].annotations["v"], "is 1");
 }
 
 #[test]
-fn a_stored_gap_keeps_only_the_alerts_that_were_active_in_it() {
-    for (until, expected) in [(2, None), (4, Some((AlertState::Pending, 3)))] {
-        let mut fixture = Fixture::new(FIRES, "m 0 0 0 1 0x10");
-        fixture.evaluate(3);
-        fixture.group.lacks_data(0, at(3), Outage::closed(at(1), at(until)));
-        fixture.group.take_outage_changes().into_iter().for_each(|change| fixture.committed.apply(change));
-        assert_eq!(fixture.committed.deletions(fixture.group.definition()), []);
-        assert_eq!(fixture.group.states().deletions(&definition("groups: [{name: g}]")).len(), 2);
-        fixture.restart(1);
-        fixture.group = fixture.group.with_outages(&fixture.committed);
-        fixture.evaluate(4);
-        assert_eq!(fixture.alert(), expected, "{until}");
-        fixture.evaluate(7);
-        assert_eq!((fixture.alert(), fixture.group.take_outage_changes()[0].alert.clone()), (None, None));
+fn an_outage_that_version_0_9_has_stored_as_an_alert_is_deleted() {
+    let group = definition(FIRES);
+    let mut states = AlertStates::default();
+    let outage_key = RuleKey(!group.rule_key(0).0);
+    for rule in [outage_key, group.gaps_key()] {
+        let alert = Alert::new(Labels::empty(), Default::default(), 0.0, at(1));
+        states.apply(AlertChange { rule, labels: Labels::empty(), alert: Some(alert) });
     }
+    assert_eq!(states.deletions(&group), [AlertChange { rule: outage_key, labels: Labels::empty(), alert: None }]);
 }
 
 #[test]
@@ -335,17 +327,17 @@ fn recorded_labels_and_the_patterns_of_templates_are_reserved() {
     assert_eq!(template.as_ref().unwrap().regexp_bytes(), 0);
 }
 
-/// Holds every alert, and gives the minute of the first miss as the reason.
+/// Holds every change but the end of a pending alert, and gives the minute of the first miss as the reason.
 #[derive(Debug)]
 struct HoldsAll;
 
 impl crate::Holds for HoldsAll {
-    fn keeps_firing(&self, _: &Labels, missed_at: TimeNs) -> Option<Arc<str>> {
-        Some((missed_at.to_secs() / 60).to_string().into())
-    }
-
-    fn keeps_pending(&self, _: &promql::ast::Expr) -> Option<Arc<str>> {
-        Some("backlog".into())
+    fn cause(&self, alert: &Alert, transition: Transition) -> Option<Arc<str>> {
+        match transition {
+            Transition::Fire => Some("backlog".into()),
+            Transition::End { .. } if alert.state == AlertState::Pending => None,
+            Transition::End { missed_at } => Some((missed_at.to_secs() / 60).to_string().into()),
+        }
     }
 }
 

@@ -33,6 +33,7 @@ impl Receiver for ReceiverService {
             lag_ms: writes.lag.map(|lag| lag.0),
             is_throttled: writes.is_throttled,
             samples_per_second: writes.samples_per_second,
+            unavailable_age_ms: writes.unavailable_age.map(|age| age.0),
         };
         Ok(Response::new(WritesReply { tenants: self.table.report().into_iter().map(encode).collect() }))
     }
@@ -52,6 +53,7 @@ pub(crate) fn decode_report(reply: WritesReply) -> WriteReport {
             lag: sent.lag_ms.map(DurationMs),
             is_throttled: sent.is_throttled,
             samples_per_second: sent.samples_per_second.max(0.0),
+            unavailable_age: sent.unavailable_age_ms.map(DurationMs),
         };
         Some((TenantId::new(&sent.tenant)?, writes))
     };

@@ -30,6 +30,8 @@ const THROTTLING_PAUSE_MAX: Duration = Duration::from_secs(75);
 const THROTTLING_LISTED_AFTER: Duration = Duration::from_secs(60);
 /// Shorter throttling is usual when a sender catches up. The alert of the mixin waits as long.
 const THROTTLING_WARNS_AFTER: Duration = Duration::from_secs(15 * 60);
+/// The idle time of a tenant whose writes were all rejected.
+const NEVER_ACTIVE: DurationMs = DurationMs::hours(1);
 /// Limit of the connections that a problem names.
 const NAMED_MAX: usize = 3;
 
@@ -44,6 +46,8 @@ pub struct TenantWrites {
     pub lag: Option<DurationMs>,
     pub is_throttled: bool,
     pub samples_per_second: f64,
+    /// The time since a write was rejected because the storage was unavailable.
+    pub unavailable_age: Option<DurationMs>,
 }
 
 /// Clones share the table. No other lock is taken while its lock is held.
@@ -61,6 +65,7 @@ struct Tenant {
     rows: HashMap<RequestClient, Row>,
     /// The last request that was stored or throttled.
     active_at: Option<Instant>,
+    unavailable_at: Option<Instant>,
     samples: PeriodWindow<u64, 15>,
     lag: PeriodWindow<Option<DurationMs>, 5>,
     throttling: Option<Throttling>,
@@ -120,11 +125,19 @@ impl WriteTable {
         }
     }
 
+    /// Records that the storage was unavailable for a request, so that its sender builds up a backlog.
+    pub fn record_unavailable(&self, tenant: &TenantId, client: &RequestClient) {
+        let now = Instant::now();
+        self.lock(now).update_row(tenant, client, now, |_| {}).unavailable_at = Some(now);
+    }
+
     pub fn report(&self) -> WriteReport {
         let now = Instant::now();
+        let age = |at| DurationMs(age_ms(at, now));
         let summary = |(id, tenant): (&TenantId, &Tenant)| {
             let writes = TenantWrites {
-                idle: DurationMs(age_ms(tenant.active_at?, now)),
+                idle: tenant.active_at.map(age).or(tenant.unavailable_at.map(|_| NEVER_ACTIVE))?,
+                unavailable_age: tenant.unavailable_at.map(age),
                 lag: tenant.lag.values(now).into_iter().flatten().max(),
                 is_throttled: tenant.throttling(now).is_some(),
                 samples_per_second: tenant.samples.per_second(now),
@@ -175,6 +188,7 @@ impl Table {
         let tenant = self.tenants.entry(id.clone()).or_insert_with(|| Tenant {
             rows: HashMap::new(),
             active_at: None,
+            unavailable_at: None,
             samples: PeriodWindow::new(now),
             lag: PeriodWindow::new(now),
             throttling: None,

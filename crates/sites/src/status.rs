@@ -38,8 +38,8 @@ pub(crate) fn overdue(survey: &SiteSurvey) -> impl Iterator<Item = &Site> {
 }
 
 pub(crate) fn problems(tenant: &TenantId, survey: &SiteSurvey) -> Vec<Problem> {
-    let advice = "Check the site's Prometheus and network connection. Its alerts keep their state. A retired site \
-         is forgotten after an hour.";
+    let advice = "Check the site's Prometheus and network connection. Its alerts with a `for` keep their state. A \
+         retired site is forgotten after an hour.";
     let problem = |site: &Site| {
         let description = site.describe(survey.at) + &naming(tenant);
         Problem::info(ProblemName::SiteOverdue, subject(tenant, site), description, advice)

@@ -181,7 +181,8 @@ impl Sites {
         (has_selected || !self.has_pushed(tenant)).then_some(survey)
     }
 
-    fn has_pushed(&self, tenant: &TenantId) -> bool {
+    /// Whether the tenant is known or assumed to have senders.
+    pub fn has_pushed(&self, tenant: &TenantId) -> bool {
         self.pushed.contains(tenant)
             || self.started.elapsed() < SILENCE_MAX.to_std()
                 && self.watch(tenant).may_have_pushed.load(Ordering::Relaxed)

@@ -426,14 +426,22 @@ impl Distributor {
         now: TimestampMs,
     ) -> Result<StoreOutcome, WriteRejection> {
         self.relabelling.forget_ended(now);
+        let writes = &self.tenancy.writes;
+        let record_error = |error: &AppendError| {
+            if matches!(error, AppendError::Unavailable(_)) {
+                writes.record_unavailable(&tenant.id, client);
+            }
+        };
         let stored = match self.relabelling.rules_of(&tenant.id)? {
             None => {
-                let outcome = self.writer.write_from(Some(client), urgency, &tenant.id, samples, now).await?;
+                let written = self.writer.write_from(Some(client), urgency, &tenant.id, samples, now).await;
+                let outcome = written.inspect_err(record_error)?;
                 StoreOutcome { outcome, dropped_samples: None }
             }
             Some(rules) => {
                 let request = RelabelledRequest::new(samples, &rules);
-                let outcome = self.writer.write_from(Some(client), urgency, &tenant.id, &request, now).await?;
+                let written = self.writer.write_from(Some(client), urgency, &tenant.id, &request, now).await;
+                let outcome = written.inspect_err(record_error)?;
                 let effects = request.into_effects();
                 self.relabelling.report_if_all_dropped(&rules, now);
                 effects.mixed.iter().for_each(|sent| self.relabelling.report_mixed(&rules, sent, now));
@@ -441,7 +449,6 @@ impl Distributor {
             }
         };
         self.states.charge(tenant, stored.outcome.stored_samples);
-        let writes = &self.tenancy.writes;
         writes.record_stored(&tenant.id, client, stored.outcome.stored_samples);
         for rejection in stored.outcome.rejections.iter().filter(|rejection| rejection.sample_count > 0) {
             writes.record_rejected(&tenant.id, client, rejection.reason.as_str(), &rejection.example);

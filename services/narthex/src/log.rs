@@ -2,7 +2,11 @@
 
 use std::fmt::{Debug, Write as _};
 use std::io::{self, Write as _};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use process::OutputThread;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Subscriber};
@@ -14,6 +18,11 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::environment;
 use crate::flags::{LogFlags, LogFormat, LogLevel};
+
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+static OUTPUT: LazyLock<OutputThread> = LazyLock::new(OutputThread::default);
+static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
 
 pub(crate) fn init(flags: LogFlags) {
     let level = match flags.level {
@@ -38,17 +47,39 @@ pub(crate) fn init(flags: LogFlags) {
     }
 }
 
+/// Waits briefly for the messages that are not written yet. Call it before the process ends.
+pub(crate) fn flush() {
+    OUTPUT.flush(FLUSH_TIMEOUT);
+}
+
 /// Standard error without the values of `--config.expand-env`. Each write is a whole line.
 struct MaskedStderr;
 
 impl io::Write for MaskedStderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let masked = environment::masked(&String::from_utf8_lossy(line));
-        io::stderr().lock().write_all(masked.as_bytes()).map(|()| line.len())
+        // There is no other place to report a failed write.
+        let queued = OUTPUT.write(line.len(), move || drop(io::stderr().write_all(masked.as_bytes())));
+        match queued {
+            Ok(()) => match DROPPED_LINES.swap(0, Ordering::Relaxed) {
+                0 => {}
+                count => report_dropped_lines(count),
+            },
+            Err(_) => _ = DROPPED_LINES.fetch_add(1, Ordering::Relaxed),
+        }
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+/// Logs from another thread, because a subscriber ignores the events that it raises itself.
+fn report_dropped_lines(count: u64) {
+    let report = move || tracing::warn!(count, "log messages were dropped, because standard error was blocked");
+    if OUTPUT.write(0, report).is_err() {
+        DROPPED_LINES.fetch_add(count, Ordering::Relaxed);
     }
 }
 
@@ -116,7 +147,6 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Logfmt {
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let line = line(event, &context);
-        // There is no other place to report a failed write.
         drop(MaskedStderr.write_all(line.as_bytes()));
     }
 }

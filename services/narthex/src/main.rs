@@ -25,6 +25,12 @@ mod tool;
 use command_line::{Command, CommandLine, IgnoredFlag};
 
 fn main() -> std::process::ExitCode {
+    let code = run();
+    log::flush();
+    code
+}
+
+fn run() -> std::process::ExitCode {
     environment::set_clock();
     let arguments = command_line::with_implied_command(std::env::args_os().collect());
     if !arguments.get(1).is_some_and(|command| command == "admin" || command == "demo" || command == "tool") {
@@ -102,6 +108,7 @@ fn sample_allocations(arguments: &[OsString]) {
 /// Executes the binary again, under the same process id. Returns only if that fails.
 fn execute_again(arguments: &[OsString], variables: &[(&str, &str)]) -> std::io::Error {
     let Some((name, arguments)) = arguments.split_first() else { return std::io::ErrorKind::InvalidInput.into() };
+    log::flush();
     let execute =
         |binary| std::process::Command::new(binary).arg0(name).args(arguments).envs(variables.iter().copied()).exec();
     std::env::current_exe().map_or_else(|error| error, execute)
@@ -119,8 +126,8 @@ fn ignore_hang_ups() {
 /// tears down the C++ library under them, so that the process would crash.
 #[expect(unsafe_code, reason = "the standard library has no such exit")]
 fn fail_at_once() -> ! {
-    // SAFETY: `_exit` accepts every status and does not return. Nothing waits in buffers: logs are written line by
-    // line.
+    log::flush();
+    // SAFETY: `_exit` accepts every status and does not return.
     unsafe { libc::_exit(1) }
 }
 

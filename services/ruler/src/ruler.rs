@@ -124,10 +124,6 @@ impl ControlPlaneView for Voter {
         self.node.map().borrow().version()
     }
 
-    fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {
-        self.node.committed_alert(group, key)
-    }
-
     fn committed_group(&self, group: RuleGroupId) -> Option<Arc<RuleGroupRecord>> {
         self.node.committed_group(group).filter(|_| self.status.has_vote())
     }
@@ -146,8 +142,8 @@ impl ControlPlaneView for Voter {
         self.reach.stands_by(ruler)
     }
 
-    fn loses_scrapes(&self) -> bool {
-        self.reach.loses_scrapes()
+    fn is_alive(&self, node: &NodeId) -> bool {
+        self.has_leader_contact() && (self.node.map().borrow().is_node_up(node) || self.reach.is_reached(node))
     }
 }
 

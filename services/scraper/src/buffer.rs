@@ -132,11 +132,11 @@ impl ScrapeBuffer {
         let samples = buffer.series.record(scrape);
         buffer.scrape_bytes += samples.bytes();
         *next_number += 1;
-        let counted = self.unwritten.add(&scrape.tenant);
+        let counted = self.unwritten.add(&scrape.tenant, scrape.timestamp());
         let buffered = BufferedScrape { samples, yields_to_peers: scrape.yields_to_peers, _guard: counted };
         buffer.scrapes.insert((scrape.timestamp(), *next_number), buffered);
         self.metrics.buffered_scrapes.inc();
-        self.evict_to_fit(buffer, growth, loss);
+        self.evict_to_fit(&scrape.tenant, buffer, growth, loss);
         is_new
     }
 
@@ -153,7 +153,7 @@ impl ScrapeBuffer {
     }
 
     /// Drops the oldest scrapes of a tenant until the others fit.
-    fn evict_to_fit(&self, buffer: &mut TenantBuffer, growth: Growth, loss: &mut Option<Loss>) {
+    fn evict_to_fit(&self, tenant: &TenantId, buffer: &mut TenantBuffer, growth: Growth, loss: &mut Option<Loss>) {
         let bytes_max = match growth {
             Growth::Allowed => usize::MAX,
             Growth::Halving if buffer.halved_at.is_none_or(|at| at.elapsed() >= HALVING_INTERVAL) => {
@@ -167,6 +167,7 @@ impl ScrapeBuffer {
             let Some(((at, _), oldest)) = buffer.scrapes.pop_first() else { return };
             self.release(buffer, &oldest);
             self.metrics.dropped_scrapes.inc();
+            self.unwritten.record_dropped(tenant);
             let earlier = loss.take().filter(|loss| loss.last_at.elapsed() < LOSS_LISTED);
             if earlier.is_none() {
                 warn!(since = model::date::format(at), "the scrape buffer is full; the oldest scrapes are lost");
@@ -202,7 +203,7 @@ impl ScrapeBuffer {
         let State { tenants, loss, .. } = &mut *state;
         let buffer = tenants.get_mut(tenant).expect("the tenant's task runs");
         buffer.scrapes.extend(scrapes);
-        self.evict_to_fit(buffer, growth, loss);
+        self.evict_to_fit(tenant, buffer, growth, loss);
     }
 
     fn finish(&self, tenant: &TenantId, scrapes: &[(ScrapeKey, BufferedScrape)]) {
@@ -282,11 +283,14 @@ async fn drain(shared: Arc<ScraperShared>, tenant: TenantId) {
             Err(AppendError::Overload { .. } | AppendError::Backpressure { .. } | AppendError::Unavailable(_)) => {
                 buffer.requeue(&tenant, scrapes);
                 is_draining = false;
+                buffer.unwritten.set_draining(&tenant, false);
                 tokio::time::sleep(RETRY_INTERVAL).await;
                 continue;
             }
         }
         buffer.finish(&tenant, &scrapes);
+        drop(scrapes);
+        buffer.unwritten.set_draining(&tenant, true);
         if !std::mem::replace(&mut is_draining, true)
             && let Some(covering) = &shared.covering
             && let Some(range) = covering.time_scraped_by_peers().await

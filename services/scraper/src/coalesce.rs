@@ -9,6 +9,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use covering::UNWRITTEN_AFTER;
 use model::{DurationMs, SeriesId, TenantId};
 use parking_lot::Mutex;
 use storage::{AppendError, AppendOutcome, Appender, RejectReason, Rejection, SampleSource};
@@ -150,14 +151,28 @@ pub(crate) fn write_bytes_max(shared: &ScraperShared) -> usize {
 }
 
 /// Writes scrapes, with retries until `deadline`. If no attempt is acknowledged, the scrapes are buffered, unless the
-/// ingesters have rejected them.
+/// ingesters have rejected them. Rules wait for scrapes whose write takes long.
 async fn write(shared: &Arc<ScraperShared>, scrapes: &[Arc<Scrape>], deadline: Instant) -> Option<ScrapeWriteOutcome> {
+    let mut write = std::pin::pin!(write_or_buffer(shared, scrapes, deadline));
+    // Cancel-safe because `write` is awaited again below.
+    if let Ok(outcome) = tokio::time::timeout(UNWRITTEN_AFTER, &mut write).await {
+        return outcome;
+    }
+    let mark = |scrape: &Arc<Scrape>| shared.buffer.unwritten.add(&scrape.tenant, scrape.timestamp());
+    let _unwritten = Vec::from_iter(scrapes.iter().map(mark));
+    write.await
+}
+
+async fn write_or_buffer(
+    shared: &Arc<ScraperShared>,
+    scrapes: &[Arc<Scrape>],
+    deadline: Instant,
+) -> Option<ScrapeWriteOutcome> {
     let first = scrapes.first()?;
     debug_assert!(scrapes.iter().all(|scrape| scrape.tenant == first.tenant));
     let source = CoalescedScrapes(scrapes);
     let mut pause = RETRY_PAUSE;
     let mut last_error: Option<AppendError> = None;
-    let mut unwritten = None;
     for attempt in 1..=WRITE_ATTEMPTS_MAX {
         let epoch = shared.writer.epoch();
         // Cancel-safe because a write that timed out is not reported as stored.
@@ -182,14 +197,16 @@ async fn write(shared: &Arc<ScraperShared>, scrapes: &[Arc<Scrape>], deadline: I
         if attempt == WRITE_ATTEMPTS_MAX || Instant::now() + pause >= deadline {
             break;
         }
-        unwritten
-            .get_or_insert_with(|| Vec::from_iter(scrapes.iter().map(|_| shared.buffer.unwritten.add(&first.tenant))));
         shared.metrics.write_retries.inc();
         tokio::time::sleep(pause).await;
         pause *= 2;
     }
     match last_error {
         Some(error @ (AppendError::Overload { .. } | AppendError::Malformed(_))) => {
+            // A malformed scrape is a fault of its target, and may last. It must not hold the alerts of all others.
+            if matches!(error, AppendError::Overload { .. }) {
+                shared.buffer.unwritten.record_dropped(&first.tenant);
+            }
             shared.metrics.dropped_scrapes.inc_by(scrapes.len() as u64);
             warn!(scrapes = scrapes.len(), first = %first.rules.target_labels, %error, "write scrapes failed; their samples are lost");
         }

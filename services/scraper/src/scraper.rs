@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::ClusterId;
 use config::{Config, ScrapeConfig};
-use covering::Covering;
+use covering::{Covering, UnwrittenScrapes};
 use discovery::{Discovery, TargetGroups};
 use limits::MemoryPurpose;
 use model::{DurationMs, TenantId};
@@ -164,6 +164,10 @@ impl Scraper {
         Ok(scraper)
     }
 
+    pub fn unwritten(&self) -> UnwrittenScrapes {
+        self.shared.buffer.unwritten.clone()
+    }
+
     fn build(
         writer: Arc<Writer>,
         mut process_settings: ProcessSettings,
@@ -304,6 +308,9 @@ impl Scraper {
         if tokio::time::timeout(self.limits.stop_timeout, all_ended).await.is_err() {
             let buffered = self.shared.metrics.buffered_scrapes.get();
             warn!(buffered, "some scrapes were not written within the stop timeout");
+        }
+        if let Some(covering) = &self.shared.covering {
+            covering.report_exit(!self.shared.buffer.is_empty()).await;
         }
         self.shutdown.send_replace(true);
     }

@@ -9,8 +9,8 @@ import { formatDateTime } from '../format/time';
 import { isOverdue, type Site } from './senders-response';
 
 const STATES: Record<Site['state'], { tone: Tone; word: string; sentence: string }> = {
-  silent: { tone: 'bad', word: 'Silent', sentence: 'No new samples arrive. Alerts with its labels keep firing.' },
-  late: { tone: 'warn', word: 'Late', sentence: 'Only old samples arrive. Alerts with its labels keep firing.' },
+  silent: { tone: 'bad', word: 'Silent', sentence: 'No new samples arrive. Its alerts with a “for” keep firing.' },
+  late: { tone: 'warn', word: 'Late', sentence: 'Only old samples arrive. Its alerts with a “for” keep firing.' },
   current: { tone: 'ok', word: 'Current', sentence: 'Its samples arrive in time.' },
   unknown: { tone: 'unknown', word: 'Unknown', sentence: 'Narthex cannot read its samples.' },
   ended: { tone: 'none', word: 'Ended', sentence: 'Its targets have ended, or it has been silent for an hour.' },

@@ -99,14 +99,18 @@ fn a_failing_wal_counts_as_a_failed_member() {
 }
 
 #[test]
-fn a_substitute_is_full_when_too_few_members_accept_rerouted_series() {
+fn a_failed_over_group_that_loses_its_survivor_gets_another_that_is_in_sync() {
     let mut fixture = Fixture::new();
     fixture.set(&[0, 1], NodeState::Down);
     assert_eq!(fixture.run(), Ok(10));
-    for (number, is_full) in [(3, false), (4, true)] {
-        fixture.report(number, MemberStatus { is_full_substitute: true, ..in_sync() });
-        assert_eq!(has_full_substitute(fixture.cluster.map(), &fixture.cluster.reports), is_full);
-    }
+    fixture.set(&[0], NodeState::Up);
+    fixture.set(&[2], NodeState::Down);
+    fixture.report(0, MemberStatus { sync_age_ms: None, ..in_sync() });
+    assert!(fixture.run().is_err(), "writes stay rerouted");
+    fixture.report(0, in_sync());
+    assert_eq!([fixture.run(), fixture.run()], [Ok(0), Ok(0)]);
+    assert_eq!(fixture.cluster.map().failover().unwrap().survivor, replica(0));
+    assert!(fixture.run().is_err());
 }
 
 #[test]

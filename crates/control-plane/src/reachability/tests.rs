@@ -83,6 +83,14 @@ impl Cluster {
         self.replies.get(name).is_some_and(|reply| reply.nodes.iter().any(|node| node == name))
     }
 
+    /// The first voter leads.
+    fn better_leaders(&mut self, voters: &str) -> Vec<String> {
+        let voters = BTreeSet::from_iter(voters.split(' ').map(|name| replica(name).node));
+        let better =
+            self.reachability.better_leaders(voters.first().unwrap(), &voters, LeaseTimes::default().lease, self.now);
+        better.iter().map(NodeId::to_string).collect()
+    }
+
     fn run_scrapers(&mut self, seconds: u64, first: u32, second: u32) {
         self.run(seconds, &[("scraper1", Some(first)), ("scraper2", Some(second))]);
     }
@@ -93,10 +101,8 @@ fn a_scraper_that_is_cut_off_is_down_until_it_recovers_whoever_leads() {
     let mut cluster = Cluster::with_nodes("scraper1 scraper2");
     cluster.run_scrapers(9, 0, 0);
     cluster.run_scrapers(3, 1, 0);
-    assert!(cluster.replies["scraper2"].loses_scrapes);
     cluster.run_scrapers(15, 1, 0);
     assert_eq!(cluster.changes, ["scraper1 Down"]);
-    assert!(!cluster.replies["scraper2"].loses_scrapes);
     cluster.elect();
     cluster.run_scrapers(600, 1, 0);
     // The network works for a moment.
@@ -108,22 +114,10 @@ fn a_scraper_that_is_cut_off_is_down_until_it_recovers_whoever_leads() {
 }
 
 #[test]
-fn a_scraper_that_returns_from_a_partition_loses_no_scrapes_unless_it_still_lacks_a_group() {
-    let mut cluster = Cluster::with_nodes("scraper1 scraper2");
-    cluster.run_scrapers(9, 0, 0);
-    cluster.run(21, &[("scraper2", Some(0))]);
-    for loses_scrapes in [false, false, true] {
-        cluster.run_scrapers(3, 1, 0);
-        assert_eq!(cluster.replies["scraper2"].loses_scrapes, loses_scrapes);
-    }
-}
-
-#[test]
 fn nothing_moves_if_all_are_cut_off_and_notice_it_at_different_times() {
     let mut cluster = Cluster::with_nodes("scraper1 scraper2");
     for (seconds, first, second) in [(9, 0, 0), (9, 1, 0), (120, 1, 1), (9, 0, 1), (60, 0, 0)] {
         cluster.run_scrapers(seconds, first, second);
-        assert_eq!(cluster.replies["scraper2"].loses_scrapes, first + second > 0);
     }
     assert_eq!(cluster.changes, [""; 0]);
 }
@@ -150,7 +144,7 @@ fn a_node_stands_by_only_for_one_of_its_role_that_is_known_to_lack_less() {
 fn the_leader_hands_over_only_to_a_ruler_that_hears_more() {
     let better = |cluster: &mut Cluster, redirected| {
         cluster.reachability.on_heartbeat(cluster.state.map(), &replica("ruler2"), None, redirected, cluster.now);
-        cluster.reachability.take_better_leader("ruler1", cluster.now).map(|ruler| ruler.to_string())
+        cluster.better_leaders("ruler1 ruler2").pop()
     };
     let mut cluster = Cluster::with_nodes("ruler1 ruler2 store1 store2 store3");
     assert_eq!(better(&mut cluster, 3), None, "the nodes have just looked for the new leader");
@@ -158,5 +152,20 @@ fn the_leader_hands_over_only_to_a_ruler_that_hears_more() {
     assert_eq!(better(&mut cluster, 0), None, "the others are dead");
     assert_eq!(better(&mut cluster, 1), None);
     assert_eq!(better(&mut cluster, 2).as_deref(), Some("ruler2"));
-    assert_eq!(better(&mut cluster, 2), None, "an attempt that has failed is not repeated at once");
+}
+
+#[test]
+fn a_leader_without_heartbeats_of_most_voters_hands_over_after_a_lease() {
+    let voters = "ruler1 ruler2 ruler3";
+    for (seconds, sending, expected) in [
+        (9, "ruler1", &[][..]),
+        (12, "ruler1", &["ruler2", "ruler3"]),
+        (12, "ruler1 ruler2", &[]),
+        // All voters are still starting.
+        (12, "", &[]),
+    ] {
+        let mut cluster = Cluster::with_nodes(voters);
+        cluster.run(seconds, &Vec::from_iter(sending.split_whitespace().map(|name| (name, None))));
+        assert_eq!(cluster.better_leaders(voters), expected, "{seconds} s, {sending}");
+    }
 }

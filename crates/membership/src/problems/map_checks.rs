@@ -28,15 +28,16 @@ pub fn scraper_missing(map: &ClusterMap) -> Option<Problem> {
     is_missing.then(|| Problem::critical(ROLE_DOWN, "scraper", description, "Start a scraper."))
 }
 
-/// The problems that the cluster map shows.
-pub fn problems_of(map: &ClusterMap) -> Vec<Problem> {
+/// The problems that the cluster map shows. The ingesters in `reached` are down, but respond to some node, so they count
+/// for the quorum of their group.
+pub fn problems_of(map: &ClusterMap, reached: &BTreeSet<NodeId>) -> Vec<Problem> {
     // Without a map, nothing is known about the cluster.
     if map.cluster().is_none() {
         return Vec::new();
     }
     let short = shortcomings(map);
     let mut problems = Vec::from_iter(incomplete(&short));
-    problems.extend(map.groups_in_use().filter_map(|group| group_problem(map, group, &short)));
+    problems.extend(map.groups_in_use().filter_map(|group| group_problem(map, group, &short, reached)));
     problems.extend(if map.has_only_all_in_one_nodes() { all_in_one_problems(map) } else { all_role_problems(map) });
     problems.extend(idle_ingesters(map));
     problems.extend(map.holes().iter().map(|hole| {
@@ -96,19 +97,32 @@ fn incomplete(short: &[Shortcoming]) -> Option<Problem> {
 
 /// The running ingesters that hold all samples of a group. One that is being drained is among them.
 fn complete_copies(map: &ClusterMap, group: &Group) -> usize {
-    let runs = |member: &&Member| cluster::is_up(map, &member.replica);
+    reached_copies(map, group, &BTreeSet::new())
+}
+
+/// Like [`complete_copies`], with the ingesters that are only cut off from the leader.
+fn reached_copies(map: &ClusterMap, group: &Group, reached: &BTreeSet<NodeId>) -> usize {
+    let runs = |Member { replica, .. }: &&Member| {
+        let has_its_disk = || map.node(&replica.node).is_some_and(|node| node.incarnation == replica.incarnation);
+        cluster::is_up(map, replica) || reached.contains(&replica.node) && has_its_disk()
+    };
     let members = group.generations().iter().flat_map(|generation| &generation.members);
     members.filter(|member| member.filled).filter(runs).map(|member| &member.replica).collect::<BTreeSet<_>>().len()
 }
 
-fn group_problem(map: &ClusterMap, group: &Group, short: &[Shortcoming]) -> Option<Problem> {
+fn group_problem(
+    map: &ClusterMap,
+    group: &Group,
+    short: &[Shortcoming],
+    reached: &BTreeSet<NodeId>,
+) -> Option<Problem> {
     let id = group.id();
     let factor = usize::from(map.replication_factor());
     let reasons = sentence(short.iter().filter(|one| one.group() == Some(id)));
     let subject = format!("group {id}");
     let copies = complete_copies(map, group);
     let state = format!("{copies} of {factor} complete copies are up ({reasons})");
-    if copies <= factor / 2 {
+    if reached_copies(map, group, reached) <= factor / 2 {
         let stranded = map.has_failed_over(id).then(|| map.tenants_without_substitute());
         let effect = match stranded {
             None => format!("Writes to group {id} fail, and queries miss its samples"),

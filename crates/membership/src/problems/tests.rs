@@ -53,7 +53,7 @@ impl Cluster {
     }
 
     fn problems(&self) -> Vec<String> {
-        map_checks::problems_of(self.0.map()).iter().map(brief).collect()
+        map_checks::problems_of(self.0.map(), &BTreeSet::new()).iter().map(brief).collect()
     }
 
     fn node(&self, name: &str, clock: fn() -> TimestampMs) -> ClusterProblems {
@@ -78,7 +78,7 @@ async fn exchange(leader: &ProblemReports, nodes: &[&ClusterProblems]) {
         for node in nodes {
             let now = nodes[0].clock.wall();
             leader.record(&node.view.own, node.report(), now);
-            node.on_reply(leader.reply(&nodes[0].view.map.borrow(), now));
+            node.on_reply(leader.reply(&nodes[0].view.map.borrow(), now), BTreeSet::new());
         }
     }
 }
@@ -95,6 +95,16 @@ fn a_group_loses_its_redundancy_and_then_its_quorum() {
 }
 
 #[test]
+fn a_group_keeps_its_quorum_while_some_node_reaches_its_members() {
+    let cluster = Cluster::whole().with("ingester1", NodeState::Down).with("ingester2", NodeState::Down);
+    let querier = cluster.node("querier1", || NOW);
+    querier.on_reply(Vec::new(), [id("ingester1")].into());
+    assert_eq!(listed(&querier), ["warning NarthexGroupNotRepaired group 0"]);
+    querier.on_reply(Vec::new(), BTreeSet::new());
+    assert_eq!(listed(&querier), ["critical NarthexGroupWithoutQuorum group 0"]);
+}
+
+#[test]
 fn a_role_without_a_living_node_is_worse_than_a_node_that_is_down() {
     for (node, state, expected) in [
         ("scraper1", NodeState::Down, "critical NarthexRoleDown scraper"),
@@ -107,7 +117,10 @@ fn a_role_without_a_living_node_is_worse_than_a_node_that_is_down() {
     ] {
         let cluster = Cluster::whole().with(node, state);
         assert_eq!(cluster.problems(), [expected]);
-        assert_eq!(map_checks::problems_of(cluster.0.map())[0].advice.contains("remove-voter"), node == "ruler1");
+        assert_eq!(
+            map_checks::problems_of(cluster.0.map(), &BTreeSet::new())[0].advice.contains("remove-voter"),
+            node == "ruler1"
+        );
         let has_left = (node, state) == ("scraper1", NodeState::Left);
         assert_eq!(scraper_missing(cluster.0.map()).is_some(), has_left, "{expected}");
     }
@@ -132,7 +145,7 @@ async fn each_node_lists_the_problems_of_all_and_without_a_leader_what_it_sees_i
     assert_eq!(listed(&store), ["critical NarthexNoLeader", role, bucket]);
     exchange(&leader, &[&ruler]).await;
     assert_eq!(listed(&ruler), [role], "the report of a silent node expires");
-    store.on_reply(Vec::new());
+    store.on_reply(Vec::new(), BTreeSet::new());
     assert_eq!(listed(&store), [role, bucket], "an older ruler is a leader, too");
 }
 
@@ -202,7 +215,7 @@ fn problems_of_all_in_one_nodes_name_no_role() {
     assert_eq!(cluster.problems(), ["warning NarthexGroupNotRepaired group 0", "info NarthexNodeDown d"]);
     let cluster = cluster.with("b", NodeState::Down).with("c", NodeState::Down);
     assert_eq!(cluster.problems(), ["critical NarthexGroupWithoutQuorum group 0", "info NarthexNodeDown d"]);
-    let texts = format!("{:?}", map_checks::problems_of(cluster.0.map()));
+    let texts = format!("{:?}", map_checks::problems_of(cluster.0.map(), &BTreeSet::new()));
     assert!(Role::ALL.iter().all(|role| !texts.contains(role.as_str())), "{texts}");
 }
 

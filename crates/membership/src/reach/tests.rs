@@ -67,7 +67,7 @@ fn cut_off(own: &str, cut: &str, down: &str) -> NodeReachability {
 }
 
 fn stand_by(reach: &NodeReachability) {
-    reach.on_reply(Some(v1::Standby { nodes: vec![reach.0.own.to_string()], loses_scrapes: false }));
+    reach.on_reply(Some(v1::Standby { nodes: vec![reach.0.own.to_string()], reached_ingesters: Vec::new() }));
 }
 
 fn listed(reach: &NodeReachability) -> String {

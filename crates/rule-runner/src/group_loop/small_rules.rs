@@ -7,10 +7,10 @@ use evaluator::TaskTrace;
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use role_api::ReadScope;
-use rules::TimeNs;
 use tokio::time::Instant;
 
-use super::{GroupLoop, RuleQueryResult};
+use super::evaluation::RuleQueryResult;
+use super::{Evaluation, GroupLoop};
 
 /// Maximum number of rules that are queried together. Each takes a query slot.
 const RULES_MAX: usize = 8;
@@ -48,9 +48,9 @@ impl GroupLoop {
     }
 
     /// Returns the duration of all rules in seconds.
-    pub(super) async fn evaluate_small(&mut self, batch: &[usize], at: TimeNs) -> f64 {
+    pub(super) async fn evaluate_small(&mut self, batch: &[usize], evaluation: &Evaluation) -> f64 {
         let started = Instant::now();
-        let queries = FuturesOrdered::from_iter(batch.iter().map(|rule| self.query(*rule, at)));
+        let queries = FuturesOrdered::from_iter(batch.iter().map(|rule| self.query(*rule, evaluation)));
         let responses: Vec<RuleQueryResult> = queries.collect().await;
         responses.iter().for_each(|response| self.record_size(response));
         // The queries have overlapped, and their durations should add up to that of the group.
@@ -58,8 +58,9 @@ impl GroupLoop {
         let share = (started.elapsed().as_secs_f64() / summed).min(1.0);
         let mut of_rules = 0.0;
         for response in responses {
-            of_rules +=
-                self.process_result(RuleQueryResult { seconds: response.seconds * share, ..response }, at).await;
+            of_rules += self
+                .process_result(RuleQueryResult { seconds: response.seconds * share, ..response }, evaluation)
+                .await;
         }
         of_rules
     }

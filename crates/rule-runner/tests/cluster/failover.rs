@@ -1,24 +1,23 @@
-//! Nodes and zones fail while scrapers cover for each other. Scrapes, recorded series and notifications must equal those
+//! Nodes, zones, links and disks fail, and no sample is lost. Scrapes, recorded series and notifications must equal those
 //! of an undisturbed run. Covering and the rulers are the real ones; a model stands for the scrape loops.
 
-use cluster::{Ring, live_scrapers};
-use covering::{CatchUp, Covering};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use covering::CoveringInputs;
+use membership::MapSource;
+use process::StallDetector;
 use tokio::task::JoinHandle;
 
+use super::scrapers::{JOB_DIGEST, Scraper, TARGETS};
 use super::*;
 
-const TARGETS: u64 = 18;
-const JOB_DIGEST: u64 = 1;
-/// How long a scrape waits for others before it is written.
-const WRITE_DELAY: Duration = Duration::from_millis(200);
-/// A scraper continues with a target that it has lost for this long, and one interval.
-const PROPAGATION: DurationMs = DurationMs::secs(5);
+/// The Raft leader, where that matters.
+const LEADER: &str = "a";
+/// A process is stalled when its disk has hung for this long.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
 const EVALUATION_LAG: DurationMs = DurationMs::secs(3);
 /// The rules have two scrapes of each target from this second on, in query time.
 const WARM_SECONDS: i64 = 150;
-const FAULTS_DURATION: Duration = Duration::from_secs(8 * 60);
+/// Each fault has this time, with its recovery.
+const FAULT_SLOT: Duration = Duration::from_secs(100);
 
 #[derive(Clone, Copy, Debug)]
 struct Scenario {
@@ -29,16 +28,37 @@ struct Scenario {
     evaluation_lag: DurationMs,
     has_covering: bool,
     has_faults: bool,
-    /// Whether each fault lasts until the map shows it.
-    has_only_long_faults: bool,
 }
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     Kill,
     Restart,
     Freeze,
     CutOff,
+    /// One node cannot call another. The numbers are places in [`RULERS`].
+    OneWayLink(usize, usize),
+    Link(usize, usize),
+    /// The leader gets no heartbeats from the majority of a group, which works.
+    LeaderWithoutIngesters,
+    HungDisk,
+    /// No write is acknowledged for under a minute.
+    Stall(StorageState),
+    /// A node restarts again and again.
+    Flap,
+    ClockStep,
+}
+
+impl Fault {
+    fn all() -> Vec<Fault> {
+        use Fault::*;
+        let mut all = vec![Kill, Restart, Freeze, CutOff, LeaderWithoutIngesters, HungDisk, Flap, ClockStep];
+        all.extend([StorageState::HangsWrites, StorageState::Hangs, StorageState::Rejects].map(Stall));
+        for (one, other) in [(0, 1), (0, 2), (1, 2)] {
+            all.extend([Link(one, other), OneWayLink(one, other), OneWayLink(other, one)]);
+        }
+        all
+    }
 }
 
 #[derive(Debug, PartialEq)]
@@ -59,7 +79,6 @@ impl Scenario {
             evaluation_lag: EVALUATION_LAG,
             has_covering: true,
             has_faults: true,
-            has_only_long_faults: false,
         }
     }
 
@@ -71,6 +90,8 @@ impl Scenario {
             format!("{{alert: Steady, expr: '{rate} > 0'}}"),
             "{alert: SteadyRecorded, expr: 'last_over_time(seen[1m]) > 0'}".to_owned(),
             "{alert: Broken, expr: 'broken == 1'}, {alert: BrokenFor, expr: 'broken == 1', for: 30s}".to_owned(),
+            // The condition is visible for at most two minutes.
+            "{alert: Never, expr: 'broken == 1', for: 135s}".to_owned(),
             "{record: many, expr: 'sum(broken)'}, {alert: Many, expr: 'many > 9'}".to_owned(),
             "{alert: Pushed, expr: 'pushed == 1'}".to_owned(),
         ];
@@ -82,20 +103,27 @@ impl Scenario {
     }
 
     async fn run(self) -> Observed {
-        let pushed = format!("load 15s\n  pushed{}\n", " 1x3 0x3".repeat(20));
+        let pushed = format!("load 15s\n  pushed{}\n", " 1x3 0x3".repeat(40));
         let simulated = SimulatedCluster::with(self.seed, &pushed, self.groups());
-        *simulated.has_equal_nodes.lock().unwrap() = self.has_equal_nodes;
         *simulated.evaluation_lag.lock().unwrap() = self.evaluation_lag;
         let mut nodes = Nodes { scenario: self, simulated, scrapes: Arc::default(), running: BTreeMap::new() };
+        nodes.simulated.add_ingester();
+        *nodes.simulated.has_equal_nodes.lock().unwrap() = self.has_equal_nodes;
         for name in nodes.names() {
             nodes.start(&name);
         }
         sleep(Duration::from_secs(WARM_SECONDS.unsigned_abs()) + self.query_offset.to_std()).await;
-        let calm_at = Instant::now() + FAULTS_DURATION;
-        while self.has_faults && Instant::now() + Duration::from_secs(90) < calm_at {
-            nodes.fail_and_recover().await;
+        let mut faults = Fault::all();
+        while !faults.is_empty() {
+            let fault = faults.remove(nodes.below(faults.len()));
+            let calm_at = Instant::now() + FAULT_SLOT;
+            if self.has_faults {
+                sleep(nodes.millis(0, 15_000)).await;
+                nodes.perform(fault).await;
+            }
+            tokio::time::sleep_until(calm_at).await;
         }
-        tokio::time::sleep_until(calm_at + self.query_offset.to_std() + Duration::from_secs(60)).await;
+        sleep(self.query_offset.to_std() + Duration::from_secs(60)).await;
         let scrapes = nodes.scrapes.lock().unwrap().clone();
         let recorded = nodes.simulated.written.lock().unwrap().clone();
         let notifications = nodes.simulated.sent.lock().unwrap().clone();
@@ -115,6 +143,20 @@ struct Node {
     scraper: Option<JoinHandle<()>>,
     is_frozen: watch::Sender<bool>,
     is_cut: watch::Sender<bool>,
+    disk_hangs_since: Arc<Mutex<Option<Instant>>>,
+}
+
+/// The map of a scraper, which is current while the scraper has a leader.
+struct FollowedMap(watch::Receiver<Arc<ClusterMap>>, Connection);
+
+impl MapSource for FollowedMap {
+    fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
+        self.0.clone()
+    }
+
+    fn age(&self) -> Option<Duration> {
+        self.1.has_leader_contact().then_some(Duration::ZERO)
+    }
 }
 
 impl Nodes {
@@ -141,45 +183,124 @@ impl Nodes {
             is_cut: is_cut.subscribe(),
             applied_map: Arc::default(),
         };
+        let disk_hangs_since = Arc::<Mutex<Option<Instant>>>::default();
+        let stalls = StallDetector::default();
+        let since = disk_hangs_since.clone();
+        stalls.watch_disk(move || since.lock().unwrap().map_or(Duration::ZERO, |since| since.elapsed()));
         let scraper = (self.scenario.has_equal_nodes || ruler.is_none())
-            .then(|| tokio::spawn(unless_frozen(is_frozen.subscribe(), self.scraper(connection))));
-        self.running.insert(name.to_owned(), Node { ruler, scraper, is_frozen, is_cut });
+            .then(|| tokio::spawn(unless_frozen(is_frozen.subscribe(), self.scraper(connection, stalls))));
+        self.running.insert(name.to_owned(), Node { ruler, scraper, is_frozen, is_cut, disk_hangs_since });
     }
 
-    fn scraper(&self, connection: Connection) -> impl Future<Output = ()> + use<> {
-        let simulated = self.simulated.clone();
-        let process = simulated.now().0.unsigned_abs();
+    fn scraper(&self, connection: Connection, stalls: StallDetector) -> impl Future<Output = ()> + use<> {
         let (map, _) = connection.follow();
         let me = replica(&connection.name).node;
-        let covering =
-            self.simulated.scrapers.add(&me, process, map.clone(), Arc::new(move || simulated.now().to_ms()));
+        let clock = connection.clone();
+        let covering = self.simulated.scrapers.add_with(CoveringInputs {
+            me: me.clone(),
+            process: self.simulated.now().0.unsigned_abs(),
+            map: Arc::new(FollowedMap(map.clone(), connection.clone())),
+            transport: self.simulated.scrapers.transport_for(&me),
+            clock: Arc::new(move || clock.simulated.clock_of(&clock.name)),
+            stalls,
+        });
         covering.set_jobs(Arc::new([JOB_DIGEST].into()));
         let Scenario { interval, has_covering, .. } = self.scenario;
-        let scraper = Scraper { me, connection, interval, scrapes: self.scrapes.clone(), loops: BTreeMap::new() };
+        let scraper = Scraper::new(connection, interval, self.scrapes.clone());
         async move {
             let watch_peers = futures::future::OptionFuture::from(has_covering.then(|| covering.clone().run()));
             futures::join!(watch_peers, scraper.run(map, &covering));
         }
     }
 
-    /// Lets a node or a zone fail, and does what the leader does about that.
-    async fn fail_and_recover(&mut self) {
+    fn below(&self, count: usize) -> usize {
+        usize::try_from(self.simulated.random(0, count as i64)).unwrap()
+    }
+
+    fn millis(&self, low: i64, high: i64) -> Duration {
+        Duration::from_millis(self.simulated.random(low, high).unsigned_abs())
+    }
+
+    /// Returns when the fault has ended.
+    async fn perform(&mut self, fault: Fault) {
         let simulated = self.simulated.clone();
-        let below = |count: usize| usize::try_from(simulated.random(0, count as i64)).unwrap();
+        let name = self.names().remove(self.below(self.names().len()));
+        match fault {
+            Fault::Kill | Fault::Restart | Fault::Freeze | Fault::CutOff => self.fail_and_recover(&name, fault).await,
+            Fault::OneWayLink(caller, peer) => self.break_links(&[(RULERS[caller], RULERS[peer])]).await,
+            Fault::Link(one, other) => {
+                self.break_links(&[(RULERS[one], RULERS[other]), (RULERS[other], RULERS[one])]).await
+            }
+            Fault::LeaderWithoutIngesters => {
+                silence(&simulated, "ingester", self.millis(20_000, 70_000)).await;
+                simulated.set_state("ingester", NodeState::Up);
+            }
+            Fault::HungDisk => {
+                *self.running[&name].disk_hangs_since.lock().unwrap() = Some(Instant::now());
+                *simulated.without_leader.lock().unwrap() = Some(name.clone());
+                sleep(STALLED_AFTER).await;
+                silence(&simulated, &name, self.millis(0, 35_000)).await;
+                *self.running[&name].disk_hangs_since.lock().unwrap() = None;
+                self.rejoin(&name);
+            }
+            Fault::Stall(state) => {
+                simulated.storage.send_replace(state);
+                sleep(self.millis(2000, 55_000)).await;
+                simulated.storage.send_replace(StorageState::Works);
+            }
+            Fault::Flap => {
+                for _ in 0..4 {
+                    self.fail_and_recover(&name, Fault::Restart).await;
+                    sleep(self.millis(5000, 10_000)).await;
+                }
+            }
+            Fault::ClockStep => {
+                // Within the evaluation lag. The leader corrects no clock that is off by less than 30 seconds.
+                for step in [-2000, 2000, 0] {
+                    simulated.clock_steps.lock().unwrap().insert(name.clone(), DurationMs(step));
+                    sleep(self.millis(5000, 25_000)).await;
+                }
+            }
+        }
+    }
+
+    /// Breaks the calls of all nodes in one zone to those in another. The third zone still reaches both.
+    async fn break_links(&self, zones: &[(&str, &str)]) {
+        let in_zone = |zone| self.names().into_iter().filter(move |name| name.starts_with(zone));
+        for (callers, peers) in zones {
+            for caller in in_zone(*callers) {
+                in_zone(*peers)
+                    .for_each(|peer| self.simulated.scrapers.block(&replica(&caller).node, &replica(&peer).node));
+            }
+        }
+        let duration = self.millis(5000, 70_000);
+        match zones.iter().find(|(_, peers)| *peers == LEADER) {
+            Some((zone, _)) => {
+                *self.simulated.without_leader.lock().unwrap() = Some((*zone).to_owned());
+                silence(&self.simulated, zone, duration).await;
+                self.rejoin(zone);
+            }
+            None => sleep(duration).await,
+        }
+        self.simulated.scrapers.unblock_all();
+    }
+
+    fn rejoin(&self, name: &str) {
+        *self.simulated.without_leader.lock().unwrap() = None;
+        self.simulated.set_state(name, NodeState::Up);
+    }
+
+    /// Lets a node or its zone fail, and does what the leader does about that.
+    async fn fail_and_recover(&mut self, chosen: &str, fault: Fault) {
+        let simulated = self.simulated.clone();
         let millis = |low, high| Duration::from_millis(simulated.random(low, high).unsigned_abs());
         let mut failing = self.names();
-        let chosen = failing[below(failing.len())].clone();
-        let is_zone = below(2) == 0;
-        failing.retain(|name| *name == chosen || is_zone && name[..1] == chosen[..1]);
-        let (faults, millis_min) = match self.scenario.has_only_long_faults {
-            true => (&[Fault::Kill, Fault::Freeze, Fault::CutOff][..], 11_000),
-            false => (&[Fault::Kill, Fault::Restart, Fault::Freeze, Fault::CutOff][..], 2000),
-        };
-        let fault = faults[below(faults.len())];
+        let is_zone = self.below(2) == 0;
+        failing.retain(|name| name == chosen || is_zone && name[..1] == chosen[..1]);
         for name in &failing {
             self.fail(name, fault);
         }
-        let duration = if fault == Fault::Restart { millis(0, 1500) } else { millis(millis_min, 40_000) };
+        let duration = if fault == Fault::Restart { millis(0, 1500) } else { millis(2000, 40_000) };
         let back_at = Instant::now() + duration;
         if duration > LEASE {
             // The last heartbeats were up to three seconds before the failure.
@@ -191,16 +312,12 @@ impl Nodes {
         }
         tokio::time::sleep_until(back_at).await;
         for name in &failing {
-            match fault {
-                Fault::Kill | Fault::Restart => self.start(name),
-                Fault::Freeze | Fault::CutOff => self.reconnect(name),
-            }
+            if self.running.contains_key(name) { self.reconnect(name) } else { self.start(name) }
         }
         sleep(millis(0, 3000)).await;
         for name in &failing {
             simulated.set_state(name, NodeState::Up);
         }
-        sleep(millis(5000, 40_000)).await;
     }
 
     fn fail(&mut self, name: &str, fault: Fault) {
@@ -242,115 +359,14 @@ async fn unless_frozen(mut is_frozen: watch::Receiver<bool>, work: impl Future<O
     }
 }
 
-/// Models the pools and loops of a scraper.
-struct Scraper {
-    me: NodeId,
-    connection: Connection,
-    interval: DurationMs,
-    scrapes: Arc<Mutex<BTreeSet<String>>>,
-    /// By the number of the target.
-    loops: BTreeMap<u64, ScrapeLoop>,
-}
-
-struct ScrapeLoop {
-    next_tick: TimestampMs,
-    /// Set while the target is handed over.
-    last_tick_max: Option<TimestampMs>,
-}
-
-impl Scraper {
-    async fn run(mut self, mut map: watch::Receiver<Arc<ClusterMap>>, covering: &Covering) {
-        let mut covers = covering.cover();
-        let mut writes = FuturesUnordered::new();
-        loop {
-            let cover = covers.borrow_and_update().clone();
-            let ring = Ring::new(live_scrapers(&map.borrow_and_update()).cloned(), 64);
-            self.update_loops(&ring, &cover);
-            cover.record_applied(&Arc::new([JOB_DIGEST].into()));
-            loop {
-                let now = self.now();
-                for target in 0..TARGETS {
-                    let tick = self.last_tick(target);
-                    if let Some(due) = self.loops.get_mut(&target).filter(|one| one.next_tick <= now) {
-                        due.next_tick = tick + self.interval;
-                        writes.push(self.write(target, tick));
-                    }
-                }
-                self.loops.retain(|_, one| one.last_tick_max.is_none_or(|last| one.next_tick <= last));
-                let next_tick = self.loops.values().map(|one| one.next_tick).min().unwrap_or(now + self.interval);
-                tokio::select! {
-                    biased;
-                    Ok(()) = map.changed() => break,
-                    Ok(()) = covers.changed() => break,
-                    Some(()) = writes.next() => {}
-                    () = sleep((next_tick - now).to_std()) => {}
-                }
-            }
-        }
-    }
-
-    fn update_loops(&mut self, ring: &Ring<NodeId>, cover: &covering::Cover) {
-        let now = self.now();
-        for target in 0..TARGETS {
-            let hash = u64::MAX / TARGETS * target;
-            let covered = cover.target(&self.me, ring, hash, JOB_DIGEST);
-            let is_mine = covered.is_some() || ring.owner(hash) == Some(&self.me);
-            let last_tick = self.last_tick(target);
-            match self.loops.get_mut(&target) {
-                Some(running) if is_mine => running.last_tick_max = None,
-                Some(running) => _ = running.last_tick_max.get_or_insert(now + self.interval + PROPAGATION),
-                None if is_mine => {
-                    let next_tick = match covered.map(|covered| covered.catch_up(last_tick, self.interval, now)) {
-                        Some(CatchUp::ScrapeLastTick) => last_tick,
-                        Some(CatchUp::WaitForNextTick) | None => last_tick + self.interval,
-                    };
-                    self.loops.insert(target, ScrapeLoop { next_tick, last_tick_max: None });
-                }
-                None => {}
-            }
-        }
-    }
-
-    /// The values depend only on the tick, so that late scrapes can be compared exactly.
-    fn write(&self, target: u64, tick: TimestampMs) -> impl Future<Output = ()> + use<> {
-        let connection = self.connection.clone();
-        let scrapes = self.scrapes.clone();
-        async move {
-            sleep(WRITE_DELAY).await;
-            if *connection.is_cut.borrow() {
-                return;
-            }
-            let second = (tick - START).0 / 1000;
-            let broken = (second + 7 * target as i64) / 75 % 2;
-            for (name, value) in [("seconds_total", second), ("broken", broken)] {
-                let mut labels = model::LabelsBuilder::default();
-                labels.set("__name__", name).set("instance", &target.to_string());
-                let mut simulation = connection.simulated.simulation.lock().unwrap();
-                simulation.append(&labels.build(), tick, SampleValue::Float(value as f64)).ok();
-            }
-            scrapes.lock().unwrap().insert(format!("{second:>5} {target}"));
-        }
-    }
-
-    /// The phases are spread evenly, so that some tick is just before each evaluation.
-    fn last_tick(&self, target: u64) -> TimestampMs {
-        let phase = 100 + self.interval.0 * target as i64 / TARGETS as i64;
-        let now = self.now();
-        now - DurationMs(((now - START).0 - phase).rem_euclid(self.interval.0))
-    }
-
-    fn now(&self) -> TimestampMs {
-        self.connection.simulated.now().to_ms()
-    }
-}
-
 #[test]
-fn a_failed_node_or_zone_loses_no_scrape_and_changes_no_alert() {
+fn a_failure_that_loses_no_sample_changes_no_recorded_series_and_no_alert() {
     let first = harness::seed("nodes that fail while scrapers cover");
     for seed in first..first + 6 {
         let scenario = Scenario::from_seed(seed);
         let expected = alone(Scenario { has_faults: false, ..scenario }.run());
         assert!(expected.scrapes.len() > 150 && expected.notifications.len() > 150, "{scenario:?}: {expected:?}");
+        assert!(expected.notifications.iter().all(|note| !note.contains("Never")), "{scenario:?}");
         let found = alone(scenario.run());
         compare(&format!("scrapes of {scenario:?}"), seed, &expected.scrapes, &found.scrapes);
         compare(&format!("alerts of {scenario:?}"), seed, &expected.notifications, &found.notifications);
@@ -367,59 +383,28 @@ fn without_covering_failures_lose_scrapes_and_change_alerts() {
     assert!(!found.notifications.is_superset(&expected.notifications));
 }
 
-#[test]
-fn lost_scrapes_resolve_no_alert_at_any_interval_and_query_offset() {
-    let first = harness::seed("nodes that fail without covering");
-    for seed in first..first + 9 {
-        let query_offset = DurationMs::mins([0, 1, 5][(seed / 3 % 3) as usize]);
-        let scenario =
-            Scenario { has_covering: false, has_only_long_faults: true, query_offset, ..Scenario::from_seed(seed) };
-        let mut steady = alone(scenario.run()).notifications;
-        steady.retain(|note| note.contains("\"Steady\""));
-        assert_eq!(steady.len() as u64, TARGETS, "{scenario:?}: {steady:#?}");
-    }
-}
-
+/// The third node cannot know whether it is the one that is cut off. It is not, because it keeps its rule groups.
 #[tokio::test(start_paused = true)]
-async fn a_covered_failure_holds_the_alerts_over_the_localhost_targets_of_its_node() {
-    // No scraper reaches the targets of `b` from 120 s to 165 s. The series of the other host ends for good.
-    let series = "load 5s\n  m{instance='b:9100', job='own'} 1x23 _x9 1x60\n  \
-                  m{instance='bb:9100', job='other'} 1x23\n  late{instance='b:9100'} _x21 1x1 _x9 1x60\n";
-    let text = "groups:
-      - name: g
-        interval: 5s
-        rules:
-          - {alert: Own, expr: 'count_over_time(m{job=\"own\"}[20s])'}
-          - {alert: Sum, expr: 'sum(count_over_time(m{job=\"own\"}[20s]))'}
-          - {record: own, expr: 'sum(count_over_time(m{job=\"own\"}[20s]))'}
-          - {alert: Recorded, expr: own}
-          - {alert: Other, expr: 'count_over_time(m[20s]) unless on (job) last_over_time(m{job=\"own\"}[5m])'}
-          - {alert: OtherSum, expr: 'sum(count_over_time(m{job=\"other\"}[20s]))'}
-      - name: offset
-        interval: 5s
-        query_offset: 30s
-        rules:
-          - {alert: Late, expr: 'count_over_time(late[20s])'}";
-    let simulated = SimulatedCluster::with(1, series, load("r.yml", text, &LoadOptions::default()).unwrap().groups);
-    *simulated.has_equal_nodes.lock().unwrap() = true;
+async fn the_survivor_of_three_all_in_one_nodes_resolves_no_alert_for_the_scrapes_of_the_others() {
     let scenario = Scenario::from_seed(0);
+    let alert =
+        |n| format!("{{name: g{n}, interval: 15s, rules: [{{alert: A{n}, expr: 'rate(seconds_total[45s]) > 0'}}]}}, ");
+    let text = format!("groups: [{}]", String::from_iter((0..8).map(alert)));
+    let simulated = SimulatedCluster::with(1, "", load("r.yml", &text, &LoadOptions::default()).unwrap().groups);
+    *simulated.has_equal_nodes.lock().unwrap() = true;
     let mut nodes = Nodes { scenario, simulated: simulated.clone(), scrapes: Arc::default(), running: BTreeMap::new() };
-    for name in RULERS {
-        nodes.start(name);
-    }
-    sleep(Duration::from_secs(120)).await;
-    nodes.fail("b", Fault::Kill);
-    silence(&simulated, "b", Duration::from_secs(30)).await;
-    nodes.start("b");
-    sleep(Duration::from_secs(55)).await;
+    RULERS.into_iter().for_each(|name| nodes.start(name));
+    seconds(120).await;
+    *simulated.has_leader.lock().unwrap() = false;
+    simulated.storage.send_replace(StorageState::Rejects);
+    ["b", "c"].into_iter().for_each(|name| nodes.fail(name, Fault::Kill));
+    seconds(45).await;
+    ["b", "c"].into_iter().for_each(|name| nodes.start(name));
+    simulated.storage.send_replace(StorageState::Works);
+    *simulated.has_leader.lock().unwrap() = true;
+    seconds(200).await;
     let sent = simulated.sent.lock().unwrap();
-    for (name, resolves) in
-        [("Own", false), ("Sum", false), ("Recorded", false), ("Late", false), ("Other", true), ("OtherSum", true)]
-    {
-        let notes = Vec::from_iter(sent.iter().filter(|note| note.contains(&format!("{name:?}"))));
-        assert!(!notes.is_empty(), "{name}: {sent:#?}");
-        assert_eq!(notes.iter().any(|note| note.contains("Some")), resolves, "{name}: {sent:#?}");
-    }
+    assert_eq!(sent.len() as u64, 8 * TARGETS, "{sent:#?}");
 }
 
 #[test]

@@ -21,11 +21,21 @@ async fn a_report_has_the_recent_rate_and_lag() {
     }
     table.record_rejected(&tenant("b"), &client("x"), "removed_token", "");
     let lag = Some(DurationMs::secs(5));
-    let writes = TenantWrites { idle: DurationMs::secs(1), lag, is_throttled: false, samples_per_second: 10.0 };
+    let writes = TenantWrites { idle: DurationMs::secs(1), lag, samples_per_second: 10.0, ..TenantWrites::default() };
     assert_eq!(table.report(), WriteReport::from([(a.clone(), writes)]));
     assert_eq!(table.connections(&a)[0].samples_per_second, 10.0);
     advance(Duration::from_secs(29)).await;
     assert_eq!(table.report()[&a], TenantWrites { idle: DurationMs::secs(30), ..TenantWrites::default() });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_has_a_tenant_whose_only_write_found_the_storage_unavailable() {
+    let table = WriteTable::default();
+    table.record_unavailable(&tenant("a"), &client("x"));
+    advance(Duration::from_secs(2)).await;
+    let expected =
+        TenantWrites { idle: NEVER_ACTIVE, unavailable_age: Some(DurationMs::secs(2)), ..Default::default() };
+    assert_eq!(table.report()[&tenant("a")], expected);
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,7 +19,7 @@ use membership::{
     NodeSummaries, Presence, Reporter, RoleStatus, ShortcomingTimes, log_changes,
 };
 use model::DurationMs;
-use process::{clock, task};
+use process::{StallDetector, clock, task};
 use proto::Dialer;
 use ruler::Ruler;
 use tokio::runtime::Handle;
@@ -59,6 +59,7 @@ pub(crate) struct ClusterLink {
     pub(crate) reporter: Reporter,
     pub(crate) reach: NodeReachability,
     pub(crate) clock: ClusterClock,
+    pub(crate) stalls: StallDetector,
     /// The voter of a ruler, which runs already.
     pub(crate) ruler: Option<Ruler>,
     /// The leader's last report on the ingesters. Set when the node begins to join.
@@ -239,6 +240,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(RunningNode, Host)> {
         reporter: Reporter::new(identity.clone(), caller.clone()),
         reach,
         clock: ClusterClock::new(clock::now),
+        stalls: watch_stalls(ruler.as_ref()),
         ruler,
         replication: Arc::default(),
         compactors: Arc::default(),
@@ -247,6 +249,18 @@ async fn open(setup: &Setup) -> anyhow::Result<(RunningNode, Host)> {
     };
     let node = RunningNode::new(setup, basics, &running, NodeMode::Cluster(Arc::new(member)));
     Ok((node, Host { running, grpc, follower, identity, caller, noticed }))
+}
+
+/// Watches the current runtime, the data directory and the Raft log.
+fn watch_stalls(ruler: Option<&Ruler>) -> StallDetector {
+    let stalls = StallDetector::default();
+    stalls.watch_runtime(&Handle::current());
+    stalls.watch_disk(disk::hung_for);
+    if let Some(ruler) = ruler {
+        let voter = Arc::downgrade(&ruler.control_plane.node());
+        stalls.watch_disk(move || voter.upgrade().and_then(|voter| voter.slow_disk()).unwrap_or_default());
+    }
+    stalls
 }
 
 fn admin_flags(setup: &Setup, identity: &NodeIdentity) -> cluster_health::AdminFlags {
@@ -315,8 +329,10 @@ fn join(node: &mut RunningNode, host: &mut Host, setup: &Setup) -> Presence {
     let parts = std::mem::take(&mut node.parts.status);
     let flags = node.flags.web.given.report();
     let load = node.process.load.clone();
+    let stalls = member.stalls.clone();
     let status = Arc::new(move || {
         let mut status = RoleStatus { flags: Some(flags.clone()), load: load.shares(), ..RoleStatus::default() };
+        status.is_stalled = stalls.is_stalled();
         parts.iter().for_each(|add| add(&mut status));
         status
     });

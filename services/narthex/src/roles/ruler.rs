@@ -4,6 +4,8 @@ use active_config::SupportedParts;
 use anyhow::Context;
 use clap::Args;
 use cluster::Role;
+use covering::ScrapeReportsService;
+use grpc::ServingNode;
 use process::task;
 use rule_runner::{AlertStateStore, Components, Manager};
 use tracing::info;
@@ -129,6 +131,12 @@ async fn add_rules(node: &mut RunningNode, flags: &RulerFlags) -> anyhow::Result
         NodeMode::Single(_) => node.route(api),
         NodeMode::Cluster(member) => {
             member.ruler().set_rules(rules.clone());
+            let ServingNode { cluster, replica } = &member.own;
+            node.parts.services.add_service(ScrapeReportsService::server(
+                cluster,
+                &replica.node,
+                rules.on_unwritten_report(),
+            ));
             let reported = rules.clone();
             node.parts
                 .status

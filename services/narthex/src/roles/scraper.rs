@@ -67,6 +67,7 @@ pub(super) async fn add(node: &mut RunningNode, flags: &ScraperFlags) -> anyhow:
                 map: member.held.clone(),
                 transport: member.covering_transport(),
                 clock: process.clock.clone(),
+                stalls: member.stalls.clone(),
             });
             task::spawn_on(&member.membership, "covering", covering.clone().run());
             node.parts.services.add_service(CoveringService::server(&member.own.cluster, &me, covering.clone()));
@@ -78,7 +79,15 @@ pub(super) async fn add(node: &mut RunningNode, flags: &ScraperFlags) -> anyhow:
     node.reload(|reloaders| reloaders.with("scrape_configs", scraper.clone()));
     node.parts.scraper = Some(scraper.clone());
     match node.mode.clone() {
-        NodeMode::Single(_) => node.parts.wind_down.push(Box::pin(async move { scraper.stop().map(Ok).await })),
+        NodeMode::Single(_) => {
+            if let Some(rules) = &node.parts.rules {
+                task::spawn(
+                    "reports of unwritten scrapes",
+                    scraper.unwritten().report_within_process(rules.on_unwritten_report()),
+                );
+            }
+            node.parts.wind_down.push(Box::pin(async move { scraper.stop().map(Ok).await }));
+        }
         NodeMode::Cluster(member) => share_targets(node, &member, scraper),
     }
     Ok(())

@@ -331,7 +331,8 @@ fn put_alert(out: &mut Vec<u8>, tenant: Option<&str>, alert: &Alert) {
     put_map(out, &alert.annotations);
     put_member(out, "state", alert.state.as_str());
     put_member(out, "activeAt", &model::date::format_ns(alert.active_at.0));
-    if let Some(since) = alert.keep_firing_since {
+    // A pending alert has this time while it is held.
+    if let Some(since) = alert.keep_firing_since.filter(|_| alert.fired_at.is_some()) {
         put_member(out, "keepFiringSince", &model::date::format_ns(since.0));
     }
     if let Some(reason) = &alert.held_because {

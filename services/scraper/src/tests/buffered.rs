@@ -1,9 +1,12 @@
 //! Scrapes are buffered while the replica accepts none.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use covering::UnwrittenReport;
 use limits::{Memory, MemoryPlan, MemoryPurpose, MemoryRole};
+use parking_lot::Mutex;
 use process::Process;
 use replication::replica::{NotNow, PushReply};
 
@@ -44,6 +47,16 @@ async fn end_outage(fixture: &ScraperFixture) -> Vec<u64> {
     stored(fixture, "count").into_iter().flatten().map(|value| value as u64).collect()
 }
 
+/// Collects what the scraper reports to rulers from now on.
+fn collect_reports(fixture: &ScraperFixture) -> Arc<Mutex<Vec<UnwrittenReport>>> {
+    let reports = Arc::<Mutex<Vec<_>>>::default();
+    let collected = reports.clone();
+    tokio::spawn(
+        fixture.scraper.unwritten().report_within_process(Arc::new(move |_, report| collected.lock().push(report))),
+    );
+    reports
+}
+
 fn stored(fixture: &ScraperFixture, name: &str) -> Vec<Option<f64>> {
     BTreeMap::from_iter(fixture.replica.series(&[("__name__", name)])).into_values().collect()
 }
@@ -56,7 +69,13 @@ fn buffer_bytes(memory: &Memory) -> usize {
 async fn an_outage_loses_no_scrape_and_no_staleness_marker() {
     let server = counting_server().await;
     let fixture = start_outage(&server, Memory::default()).await;
+    let reports = collect_reports(&fixture);
     until("buffered scrapes", || fixture.metric(BUFFERED) >= 5).await;
+    let oldest = *reports.lock().last().unwrap().oldest.values().next().unwrap();
+    assert!(
+        process::clock::now() - oldest.timestamp >= model::DurationMs::secs(4) && !oldest.is_draining,
+        "{oldest:?}"
+    );
     // The labels must come from the buffer.
     fixture.replica.0.lock().labels.clear();
     let counts = end_outage(&fixture).await;
@@ -64,6 +83,8 @@ async fn an_outage_loses_no_scrape_and_no_staleness_marker() {
     let odd = stored(&fixture, "odd");
     assert!(odd.len() >= 5 && odd.windows(2).all(|pair| pair[0] != pair[1]), "{odd:?}");
     assert_eq!(fixture.metric(DROPPED), 0);
+    until("the end is reported", || reports.lock().last().unwrap().oldest.is_empty()).await;
+    assert!(reports.lock().iter().all(|report| report.dropping_tenants.is_empty()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,7 +106,9 @@ async fn a_full_buffer_drops_the_oldest_scrapes_and_reports_them() {
     let server = counting_server().await;
     let memory = Memory::new(MemoryPlan::default().with_part(MemoryPurpose::ScrapeBuffer, BYTES_MAX));
     let fixture = start_outage(&server, memory.clone()).await;
+    let reports = collect_reports(&fixture);
     until("lost scrapes", || fixture.metric(DROPPED) >= 3).await;
+    until("a report of them", || reports.lock().iter().any(|report| !report.dropping_tenants.is_empty())).await;
     let buffered = fixture.metric(BUFFERED);
     assert!(buffered >= 2 && buffer_bytes(&memory) <= BYTES_MAX, "{buffered} scrapes");
     let problem = fixture.process.health.own(process::clock::now()).remove(0).problem;

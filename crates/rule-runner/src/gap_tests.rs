@@ -1,4 +1,4 @@
-//! No failure of the storage ends an alert. Time is simulated.
+//! No lasting failure of the storage ends an alert of a single process. Time is simulated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use process::Process;
 use promql::ast::Expr;
 use promql_engine::Value;
-use rules::{LoadOptions, Notification, Outage, RejectedSample, RuleWrite, TimeNs, load};
+use rules::{AlertChange, LoadOptions, Notification, RejectedSample, RuleWrite, TimeNs, load};
 use tokio::time::{Instant, sleep};
 
 use crate::{Dependencies, Runner, RunnerSettings, SavedStates, Storage, StorageError};
@@ -105,6 +105,17 @@ async fn start(groups: &str) -> (Arc<Outside>, Runner, Process) {
         ends: Mutex::default(),
         last_query_at: Mutex::default(),
     });
+    let (runner, process) = start_runner(&outside, groups, SavedStates::default()).await;
+    sleep(Duration::from_secs(60)).await;
+    (outside, runner, process)
+}
+
+fn groups_of(groups: &str) -> Vec<rules::GroupDefinition> {
+    let options = LoadOptions { interval: DurationMs::secs(15), ..LoadOptions::default() };
+    load("r.yml", &format!("groups: [{groups}]"), &options).unwrap().groups
+}
+
+async fn start_runner(outside: &Arc<Outside>, groups: &str, saved: SavedStates) -> (Runner, Process) {
     let alertmanager = outside.clone();
     let clock = outside.clone();
     let receive = move |_: &model::TenantId, alerts: Vec<Notification>| {
@@ -121,11 +132,9 @@ async fn start(groups: &str) -> (Arc<Outside>, Runner, Process) {
         tenants: tenants::Tenants::default(),
     };
     let process = Process::default();
-    let runner = Runner::new(RunnerSettings::default(), dependencies, SavedStates::default(), &process);
-    let options = LoadOptions { interval: DurationMs::secs(15), ..LoadOptions::default() };
-    runner.apply(load("r.yml", &format!("groups: [{groups}]"), &options).unwrap().groups, DurationMs::ZERO).await;
-    sleep(Duration::from_secs(60)).await;
-    (outside, runner, process)
+    let runner = Runner::new(RunnerSettings::default(), dependencies, saved, &process);
+    runner.apply(groups_of(groups), DurationMs::ZERO).await;
+    (runner, process)
 }
 
 const ONE_ALERT: &str = "{name: g, rules: [{alert: A, expr: x}]}";
@@ -183,56 +192,37 @@ async fn a_group_that_fails_slowly_does_not_fall_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_alert_fires_on_while_a_recording_rule_that_it_depends_on_fails() {
-    let groups = "{name: f, rules: [{record: first, expr: x}]}, \
-                  {name: g, rules: [{record: second, expr: first + second}, {alert: A, expr: second}]}";
-    let (outside, _runner, _) = start(groups).await;
-    outside.set_behaviour("x", QueryBehaviour::Error(0, no_quorum()));
-    outside.keeps_firing(60).await;
-    outside.set_behaviour("second", QueryBehaviour::Nothing);
+async fn a_rule_that_fails_alone_holds_no_alert_of_another_rule() {
+    let (outside, _runner, _) = start("{name: g, rules: [{alert: B, expr: y}, {alert: A, expr: x}]}").await;
+    outside.set_behaviour("y", QueryBehaviour::Error(0, no_quorum()));
+    outside.keeps_firing(300).await;
+    outside.set_behaviour("x", QueryBehaviour::Nothing);
+    outside.ends_within(16).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alert_fires_on_while_no_samples_are_written() {
+    let (outside, _runner, _) = start(ONE_ALERT).await;
+    *outside.takes_writes.lock() = false;
+    outside.keeps_firing(75).await;
+    outside.set_behaviour("x", QueryBehaviour::Nothing);
     outside.keeps_firing(1200).await;
-    outside.set_behaviour("x", QueryBehaviour::Element);
+    *outside.takes_writes.lock() = true;
     outside.ends_within(200).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_alert_fires_on_while_no_samples_are_written_or_scraped() {
-    for lacks_scrapers in [false, true] {
-        let (outside, runner, _) = start(ONE_ALERT).await;
-        let fail = |fails: bool| match lacks_scrapers {
-            true if fails => runner.outages().add_outage(Outage::open(outside.now())),
-            true => {
-                runner.outages().set_failed_groups(&cluster::ClusterMap::default(), &[], outside.now(), outside.now())
-            }
-            false => *outside.takes_writes.lock() = !fails,
-        };
-        fail(true);
-        outside.keeps_firing(60).await;
-        outside.set_behaviour("x", QueryBehaviour::Nothing);
-        outside.keeps_firing(1200).await;
-        fail(false);
-        outside.ends_within(200).await;
+async fn an_alert_outlives_two_evaluations_after_a_long_stop() {
+    let (outside, runner, _) = start(ONE_ALERT).await;
+    let mut saved = SavedStates { alive_at: Some(outside.now()), ..SavedStates::default() };
+    let rule = groups_of(ONE_ALERT)[0].rule_key(0);
+    for alert in runner.groups(&model::TenantId::anonymous())[0].rules[0].alerting.clone().unwrap().alerts {
+        saved.states.apply(AlertChange { rule, labels: alert.labels.clone(), alert: Some(alert) });
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_write_that_fails_after_its_group_was_stopped_holds_no_alerts() {
-    for is_stopped in [false, true] {
-        let (outside, runner, _) = start("{name: g, rules: [{alert: A, expr: x}, {alert: B, expr: slow}]}").await;
-        let tenant = model::TenantId::anonymous();
-        let backlogs = &runner.shared.senders.backlogs;
-        // Only tenants with senders have outages.
-        backlogs.lock().record_stop(&tenant, TimeNs(0));
-        outside.set_behaviour("slow", QueryBehaviour::Error(2, StorageError::Failed("late".to_owned())));
-        let previous = *outside.last_query_at.lock();
-        while *outside.last_query_at.lock() == previous {
-            sleep(Duration::from_millis(100)).await;
-        }
-        *outside.takes_writes.lock() = false;
-        if is_stopped {
-            runner.stop().await;
-        }
-        sleep(Duration::from_secs(5)).await;
-        assert_eq!(backlogs.lock().is_recovering(&tenant, outside.now()), !is_stopped);
-    }
+    runner.stop().await;
+    sleep(Duration::from_secs(45)).await;
+    outside.set_behaviour("x", QueryBehaviour::Nothing);
+    let _restarted = start_runner(&outside, ONE_ALERT, saved).await;
+    outside.keeps_firing(30).await;
+    outside.ends_within(16).await;
 }

@@ -14,12 +14,12 @@ use tracing::warn;
 use crate::problems::group_name;
 use crate::runner::RunnerShared;
 
-pub(super) const ANNOUNCE_AFTER: DurationMs = DurationMs::mins(4);
+pub(crate) const ANNOUNCE_AFTER: DurationMs = DurationMs::mins(4);
 /// The description names at most so many rules, and gives as many reasons.
 const EXAMPLES_MAX: usize = 3;
 
 /// An alert that waits for senders.
-pub(crate) struct HeldAlert {
+pub(super) struct HeldAlert {
     /// The tenant whose senders the alert waits for.
     pub(super) tenant: TenantId,
     pub(super) labels: Labels,
@@ -27,11 +27,11 @@ pub(crate) struct HeldAlert {
     /// When the alert would have changed without the hold.
     pub(super) since: TimeNs,
     /// The time of the survey, if all of the alert's sites have `NarthexSiteOverdue` in it.
-    pub(crate) overdue_at: Option<TimeNs>,
+    pub(super) overdue_at: Option<TimeNs>,
 }
 
 #[derive(Default)]
-pub(crate) struct HoldAnnouncement(Option<Warning>);
+pub(super) struct HoldAnnouncement(Option<Warning>);
 
 struct Warning {
     /// The problem is listed until this is dropped.
@@ -42,12 +42,12 @@ struct Warning {
 }
 
 impl HoldAnnouncement {
-    pub(crate) fn is_active(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         self.0.is_some()
     }
 
     /// Raises, repeats or resolves the warning after the evaluation at `at`.
-    pub(crate) fn update(
+    pub(super) fn update(
         &mut self,
         shared: &RunnerShared,
         group: &GroupDefinition,
@@ -62,7 +62,7 @@ impl HoldAnnouncement {
             }
             return;
         }
-        let problem = shared.senders.list(problem(group, &held));
+        let problem = shared.group_problems.list(problem(group, &held));
         let starts_at = before.as_ref().map_or(at, |before| before.starts_at);
         if before.is_none() {
             warn!(description = problem.description, "alerts are held");
@@ -78,7 +78,7 @@ impl HoldAnnouncement {
     fn retain_due(&self, shared: &RunnerShared, held: &mut Vec<HeldAlert>, at: TimeNs) {
         held.retain(|alert| {
             let (is_recovering, recovering_at) = {
-                let backlogs = shared.senders.backlogs.lock();
+                let backlogs = shared.backlogs.lock();
                 (backlogs.is_recovering(&alert.tenant, shared.now()), backlogs.recovering_at(&alert.tenant))
             };
             let since = recovering_at.map_or(alert.since, |recovering_at| recovering_at.max(alert.since));

@@ -32,14 +32,15 @@ const LOOKBACK: DurationMs = DurationMs::mins(5);
 /// Each alert has a group of its name.
 const RULES: &str = r#"groups:
 - {name: Threshold, rules: [{alert: Threshold, expr: errors_total > 0, for: 1m}]}
-- {name: Rate, rules: [{alert: Rate, expr: "sum by (cluster) (rate(errors_total[5m])) > 0"}]}
+- {name: Rate, rules: [{alert: Rate, expr: "sum by (cluster) (rate(errors_total[5m])) > 0", for: 15s}]}
 - {name: recording, rules: [{record: recorded, expr: "rate(prompt_total[2m])"}]}
-- {name: Recorded, rules: [{alert: Recorded, expr: recorded > 0}]}
-- {name: Early, rules: [{alert: Early, expr: early == 1}]}
-- {name: Later, rules: [{alert: Later, expr: later == 1}]}
+- {name: Recorded, rules: [{alert: Recorded, expr: recorded > 0, for: 15s}]}
+- {name: Early, rules: [{alert: Early, expr: early == 1, annotations: {narthex_hold: "true"}}]}
+- {name: Later, rules: [{alert: Later, expr: later == 1, for: 15s}]}
 - {name: Total, rules: [{alert: Total, expr: "sum(rate(errors_total[3m])) > 0"}]}
 - {name: Gone, rules: [{alert: Gone, expr: "absent(up{cluster='0'})", for: 2m}]}
 - {name: Heartbeat, rules: [{alert: Heartbeat, expr: up, annotations: {narthex_hold: "false"}}]}
+- {name: Switch, rules: [{alert: Switch, expr: up}]}
 "#;
 
 #[derive(Debug)]
@@ -90,6 +91,8 @@ pub(super) struct History {
     pub(super) resolved: Vec<(i64, Labels)>,
     pub(super) problems: BTreeSet<String>,
     pub(super) held_because: BTreeSet<Arc<str>>,
+    /// The samples of the recording rule.
+    pub(super) recorded: Vec<(i64, SampleValue)>,
 }
 
 struct World {
@@ -146,7 +149,7 @@ pub(super) async fn play(scenario: &Scenario, settings: RunnerSettings) -> Histo
         is_recovering = saved.is_some() || is_recovering && has_backlog;
         if second % 2 == 0 {
             let reports = [(NodeId::new(if is_rolled_out { "new" } else { "old" }).unwrap(), Ok(world.report()))];
-            ruler.runner.shared.senders.backlogs.lock().observe(&reports, world.now());
+            ruler.runner.shared.backlogs.lock().observe(&reports, &|_| false, world.now());
             history.problems.extend(
                 ruler.process.health.own(TimestampMs(0)).into_iter().map(|listed| listed.problem.name.to_string()),
             );
@@ -168,6 +171,8 @@ pub(super) async fn play(scenario: &Scenario, settings: RunnerSettings) -> Histo
         history.is_recovering.push(is_recovering);
     }
     ruler.stop().await;
+    let recorded = world.read("recorded", TimeRange::new(TimestampMs(0), world.now().to_ms()));
+    history.recorded = recorded.into_iter().flat_map(|(_, samples)| samples).collect();
     history
 }
 
@@ -235,7 +240,7 @@ impl Ruler {
         };
         let runner =
             Runner::new(RunnerSettings { expands_inline: true, ..settings.clone() }, dependencies, saved, &process);
-        runner.shared.senders.sites.get_or_init(|| Arc::clone(&sites));
+        runner.shared.sites.get_or_init(|| Arc::clone(&sites));
         let options = LoadOptions {
             tenant: owner.clone(),
             interval: DurationMs::secs(scenario.interval),
@@ -296,11 +301,12 @@ impl World {
             .take_while(|(at, _)| *at >= now - now % 5 - 5)
             .map(|(_, lag)| DurationMs::secs(*lag))
             .max();
-        WriteReport::from_iter(
-            writes.last().map(|(at, _)| {
-                (tenant(), TenantWrites { idle: DurationMs::secs(now - at), lag, ..Default::default() })
-            }),
-        )
+        let rejected_at =
+            (!self.unwritable.is_empty() && now >= self.unwritable.start).then(|| now.min(self.unwritable.end - 1));
+        let unavailable_age = rejected_at.map(|at| DurationMs::secs(now - at));
+        WriteReport::from_iter(writes.last().map(|(at, _)| {
+            (tenant(), TenantWrites { idle: DurationMs::secs(now - at), lag, unavailable_age, ..Default::default() })
+        }))
     }
 }
 

@@ -227,17 +227,25 @@ async fn a_federated_alert_waits_for_the_backlog_of_its_source_after_failed_writ
         assert_eq!(is_resolved, !holds_alerts, "{:?}", history.resolved);
     }
 }
+#[tokio::test(start_paused = true)]
+async fn a_dead_mans_switch_resolves_when_its_site_is_silent() {
+    for has_pairs in [false, true] {
+        let scenario = Scenario { has_pairs, ..partition(601..SECONDS) };
+        let history = play(&scenario, RunnerSettings::default()).await;
+        let (_, last) = history.span("Switch", ("cluster", "0")).unwrap();
+        assert!((899..=916).contains(&last), "the lookback ends at 900, and the alert at {last}");
+    }
+}
 
 #[tokio::test(start_paused = true)]
-async fn a_poll_during_which_the_process_was_suspended_is_repeated_once() {
-    // A poll that only times out counts, because its receiver may be lost.
-    for (seconds, expected) in [(0, 1), (2, 1), (3, 2), (10, 2)] {
-        let polls = std::cell::Cell::new(0);
-        let poll = || async {
-            polls.set(polls.get() + 1);
-            tokio::time::advance(std::time::Duration::from_secs(seconds)).await;
-            polls.get()
-        };
-        assert_eq!(super::repeat_if_suspended(poll).await, expected, "{seconds} s");
+async fn recording_rules_wait_for_the_backlog_after_a_restart() {
+    for holds_alerts in [true, false] {
+        let mut scenario = Scenario { event: Event::Restart(700..760), ..partition(760..772) };
+        scenario.senders[0].speed = 10;
+        let history = play(&scenario, RunnerSettings { holds_alerts, ..RunnerSettings::default() }).await;
+        let after_start = history.recorded.iter().filter(|(at, _)| (760_000..850_000).contains(at));
+        let right = after_start
+            .filter(|(_, rate)| matches!(rate, model::SampleValue::Float(rate) if (rate - 1.0).abs() < 1e-9));
+        assert_eq!(right.count() == 6, holds_alerts, "{:?}", history.recorded);
     }
 }

@@ -4,11 +4,15 @@ use std::sync::Arc;
 
 use model::{DurationMs, Labels, LabelsBuilder, MatchOp, TenantId, TimestampMs};
 use promql::ast::{Expr, ExprKind, VectorSelector};
-use rules::{Alert, AlertState, Holds, Outage, RuleDefinition, TimeNs};
-use sites::{ALLOWED_LAG_MAX, SILENCE_MAX, Site, SiteState, SiteSurvey};
+use rules::{Alert, GroupDefinition, TimeNs};
+use sites::{ALLOWED_LAG_MAX, Freshness, Site, SiteState, SiteSurvey, Sites};
 
-use super::HeldAlert;
+use super::gaps::SETTLING_TIME;
+use crate::backlogs::SenderBacklog;
+use crate::runner::RunnerShared;
 
+/// A gap in a site's scrapes holds alerts for this many times its length, because it stays in the windows of rules.
+const GAP_SETTLING_FACTOR: i64 = 6;
 /// Beside its timeout, a failover takes a scrape and a batch of the standby, and the pause. A timeout covers the first
 /// two, unless it is very short.
 const FAILOVER_EXTRA_MIN: DurationMs = DurationMs::secs(15);
@@ -16,19 +20,20 @@ const FAILOVER_EXTRA_MIN: DurationMs = DurationMs::secs(15);
 const BACKOFF: DurationMs = DurationMs::secs(5);
 
 const BACKLOG: &str = "Narthex did not take writes for a while, and senders may still have a backlog.";
+const FAILOVER: &str = "The owner of an HA pair is behind, and its standby may be taking over.";
 const UNREAD: &str = "This ruler has not been able to read the sites since it started.";
 
 /// What one evaluation of a group knows about the senders of one tenant.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SenderHolds {
+pub(super) struct SenderHolds {
     pub(super) survey: Arc<SiteSurvey>,
     /// The site labels, while restored alerts wait for the first read of `up`. Otherwise empty.
     pub(super) unread_site_labels: Vec<String>,
     pub(super) at: TimeNs,
     pub(super) query_offset: DurationMs,
     pub(super) interval: DurationMs,
-    /// With less lag, the rule still sees the samples of an overdue site.
-    pub(super) allowed_lag: DurationMs,
+    /// The shortest range or lookback of the rule. `None` if sites do not hold its alerts.
+    pub(super) window: Option<DurationMs>,
     pub(super) has_backlog: bool,
     pub(super) holds_absent: bool,
     /// `None` without HA pairs.
@@ -36,78 +41,91 @@ pub(crate) struct SenderHolds {
 }
 
 /// Why an alert is held.
-enum Cause<'a> {
+#[derive(Clone, Copy)]
+pub(super) enum Cause<'a> {
     /// None of the alert's sites confirms the resolution. This one is the least overdue.
     Site(&'a Site),
     Other(&'static str),
 }
 
-impl Holds for SenderHolds {
-    fn keeps_firing(&self, alert: &Labels, missed_at: TimeNs) -> Option<Arc<str>> {
-        Some(match self.cause(alert, missed_at)? {
-            Cause::Site(site) => {
-                let state = site.describe(self.lag_measured_at());
-                format!("{state} The alert resolves when newer samples of the site confirm that.").into()
-            }
-            Cause::Other(reason) => reason.into(),
-        })
+impl SenderHolds {
+    /// Reads the state of a tenant's senders. `firing` are the alerts of `group` that may come from this tenant.
+    pub(super) async fn read(
+        shared: &RunnerShared,
+        sites: &Sites,
+        tenant: &TenantId,
+        group: &GroupDefinition,
+        firing: Vec<&Alert>,
+        at: TimeNs,
+    ) -> SenderHolds {
+        let backlog = shared.backlogs.lock().for_tenant(tenant);
+        let site_labels = sites.labels(tenant);
+        let has_site_label = |alert: &Alert| site_labels.iter().any(|name| alert.labels.get(name).is_some());
+        let is_waiting = |alert: &Alert| alert.keep_firing_since.is_some() && alert.held_because.is_some();
+        let has_site_alerts = firing.iter().copied().any(has_site_label);
+        let has_waiting = firing.iter().any(|alert| is_waiting(alert) && has_site_label(alert));
+        let last = sites.last_survey(tenant);
+        let is_restored = |alert: &&Alert| {
+            alert.active_at < shared.started_at && has_site_label(alert) && !last.is_own(&alert.labels)
+        };
+        let restored = Vec::from_iter(firing.iter().copied().filter(is_restored));
+        let was_held = |alert: &Alert| alert.keep_firing_since.is_some_and(|since| since < shared.started_at);
+        if restored.iter().any(|alert| !sites.remembers_pushes(alert.active_at.to_ms()) || was_held(alert)) {
+            sites.assume_pushes(tenant);
+        }
+        let pairs = shared.tenants.current().tenants.get(tenant).and_then(|of| of.ha_pairs.clone());
+        // In an old survey, the owner of a pair would look as if it were behind.
+        if has_waiting || backlog == Some(SenderBacklog::Possible) || pairs.is_some() && !firing.is_empty() {
+            sites.survey(tenant, Freshness::Newest).await;
+        } else if has_site_alerts {
+            sites.survey(tenant, Freshness::Usual).await;
+        }
+        let complete = sites.complete_survey(tenant);
+        let unread_site_labels = if complete.is_none() && !restored.is_empty() { site_labels } else { Vec::new() };
+        let survey = complete.unwrap_or(last);
+        let has_backlog =
+            backlog.is_some_and(|backlog| backlog == SenderBacklog::Expected || !survey.has_only_own_targets());
+        SenderHolds {
+            survey,
+            unread_site_labels,
+            at,
+            query_offset: shared.query_offset_of(group),
+            interval: group.interval,
+            window: None,
+            has_backlog,
+            holds_absent: has_backlog && shared.backlogs.lock().holds_absent(tenant, at),
+            failover_timeout: pairs.map(|pairs| pairs.failover_timeout),
+        }
     }
 
-    fn keeps_pending(&self, expr: &Expr) -> Option<Arc<str>> {
+    pub(super) fn keeps_pending(&self, expr: &Expr) -> Option<Cause<'_>> {
         let is_absent = |node: &&Expr| matches!(&node.kind, ExprKind::Call(call) if matches!(call.function, "absent" | "absent_over_time"));
         let mut selectors = expr.nodes().filter(is_absent).flat_map(Expr::selectors);
-        (self.holds_absent && selectors.any(|selector| !self.survey.is_own(&equalities(selector))))
-            .then(|| BACKLOG.into())
-    }
-}
-
-impl SenderHolds {
-    /// The holds of a rule with this shortest range or lookback.
-    pub(crate) fn with_window(self, window: DurationMs) -> SenderHolds {
-        SenderHolds { allowed_lag: DurationMs::secs(window.0 / 2000).min(ALLOWED_LAG_MAX), ..self }
-    }
-
-    /// Describes a held alert. `None` if it does not wait for senders, but only for a [`Outage`].
-    pub(crate) fn held_alert(&self, tenant: &TenantId, rule: &RuleDefinition, alert: &Alert) -> Option<HeldAlert> {
-        let alerting = rule.alerting()?;
-        let (since, cause) = if alert.state == AlertState::Pending {
-            self.keeps_pending(&rule.expr)?;
-            (alert.active_at + alerting.for_duration, Cause::Other(BACKLOG))
-        } else {
-            let missed_at = alert.keep_firing_since?;
-            (missed_at + alerting.keep_firing_for, self.cause(&alert.labels, missed_at)?)
-        };
-        let (reason, is_overdue) = match cause {
-            Cause::Site(site) => (site.describe(self.lag_measured_at()), site.is_long_overdue(self.survey.at)),
-            Cause::Other(reason) => (reason.to_owned(), false),
-        };
-        Some(HeldAlert {
-            tenant: tenant.clone(),
-            labels: alert.labels.clone(),
-            reason,
-            since,
-            overdue_at: is_overdue.then(|| self.survey.at.into()),
-        })
+        (self.holds_absent && selectors.any(|selector| !is_scraped(&self.survey, selector)))
+            .then_some(Cause::Other(BACKLOG))
     }
 
     /// Whether the alert belongs to a site that has not ended.
     pub(super) fn has_site(&self, alert: &Labels) -> bool {
-        self.survey.sites_of(alert).iter().any(|site| !site.is_stale && site.is_recent(self.query_time().to_ms()))
+        let is_live = |site: &&Site| !site.is_stale && site.is_recent(self.query_time().to_ms());
+        self.window.is_some() && self.survey.sites_of(alert).iter().any(is_live)
     }
 
-    fn cause(&self, alert: &Labels, missed_at: TimeNs) -> Option<Cause<'_>> {
-        // A site that is always late must not keep its alerts for ever.
-        if self.survey.is_own(alert) || self.at.is_past(missed_at, SILENCE_MAX) {
+    pub(super) fn keeps_firing(&self, alert: &Labels, missed_at: TimeNs) -> Option<Cause<'_>> {
+        if self.survey.is_own(alert) {
             return None;
         }
-        if self.unread_site_labels.iter().any(|name| alert.get(name).is_some()) {
+        if self.window.is_some() && self.unread_site_labels.iter().any(|name| alert.get(name).is_some()) {
             return Some(Cause::Other(UNREAD));
         }
         let mut sites = self.survey.sites_of(alert);
         // Keep only recent sites, because a newer survey would not list the others.
         sites.retain(|site| site.is_recent(self.query_time().to_ms()));
-        if sites.is_empty() {
-            return self.without_site(missed_at).map(Cause::Other);
+        if sites.is_empty() || self.window.is_none() {
+            // Any site may have the samples of an alert that belongs to none.
+            let mut origins = if sites.is_empty() { Vec::from_iter(self.survey.sites()) } else { sites }.into_iter();
+            let may_fail_over = origins.any(|site| self.may_be_taking_over(site, missed_at));
+            return self.has_backlog.then_some(BACKLOG).or(may_fail_over.then_some(FAILOVER)).map(Cause::Other);
         }
         sites.retain(|site| !site.is_stale);
         if sites.iter().any(|site| self.confirms_end(site, missed_at)) {
@@ -121,7 +139,7 @@ impl SenderHolds {
     }
 
     /// The time at which the lag of sites is measured. An old survey does not make them overdue.
-    fn lag_measured_at(&self) -> TimestampMs {
+    pub(super) fn lag_measured_at(&self) -> TimestampMs {
         self.query_time().to_ms().min(self.survey.at)
     }
 
@@ -135,51 +153,49 @@ impl SenderHolds {
             && self.has_delay_settled(site, missed)
     }
 
-    fn is_lag_allowed(&self, site: &Site) -> bool {
-        site.state(self.lag_measured_at()) == SiteState::Current
-            || self.lag_measured_at() - site.newest < self.allowed_lag
+    /// With less lag, the rule still sees the samples of an overdue site.
+    fn allowed_lag(&self) -> DurationMs {
+        DurationMs::secs(self.window.unwrap_or_default().0 / 2000).min(ALLOWED_LAG_MAX)
     }
 
-    /// Whether a standby may be taking over the site. It delivers in steps, so the site may never be overdue.
+    fn is_lag_allowed(&self, site: &Site) -> bool {
+        site.state(self.lag_measured_at()) == SiteState::Current
+            || self.lag_measured_at() - site.newest < self.allowed_lag()
+    }
+
+    /// Whether a standby may be taking over the site. It delivers in steps, so the site may never be overdue. No node
+    /// knows of a failover before its timeout. A site that stays behind for longer has no standby.
     fn may_be_taking_over(&self, site: &Site, missed_at: TimeNs) -> bool {
-        let is_behind = (self.query_time().to_ms() - site.newest).0 / 3 > site.interval.0 / 2;
-        is_behind && self.may_fail_over(missed_at)
+        let Some(timeout) = self.failover_timeout.filter(|_| !site.is_stale) else { return false };
+        let is_in_failover = |since: TimeNs, at: TimeNs| !at.is_past(since + timeout, timeout.max(FAILOVER_EXTRA_MIN));
+        let behind_since = TimeNs::from(site.newest + site.interval + DurationMs(site.interval.0 / 2));
+        self.query_time() > behind_since
+            && is_in_failover(behind_since, self.query_time())
+            && is_in_failover(missed_at, self.at)
     }
 
     fn has_gap_settled(&self, site: &Site, missed: TimestampMs) -> bool {
-        let gap = site.last_gap.filter(|gap| gap.mint <= missed);
-        gap.is_none_or(|gap| Outage::closed(gap.mint.into(), gap.maxt.into()).is_settled(self.query_time()))
+        site.last_gap.filter(|gap| gap.mint <= missed).is_none_or(|gap| {
+            let settling = DurationMs((gap.maxt - gap.mint).0.saturating_mul(GAP_SETTLING_FACTOR)).min(SETTLING_TIME);
+            self.query_time().to_ms() - gap.maxt > settling
+        })
     }
 
     /// Whether the site's last delay has settled. After a backlog, other series may arrive later than `up`, and
     /// recording rules need an evaluation.
     fn has_delay_settled(&self, site: &Site, missed: TimestampMs) -> bool {
-        let delay = site.delays.last_beyond(self.allowed_lag).filter(|delay| delay.contains(missed));
+        let delay = site.delays.last_beyond(self.allowed_lag()).filter(|delay| delay.contains(missed));
         delay.is_none_or(|delay| self.at.is_past((delay.maxt + BACKOFF).into(), self.interval))
-    }
-
-    /// Why an alert that belongs to no site is held, if it is. Any sender may have its samples.
-    fn without_site(&self, missed_at: TimeNs) -> Option<&'static str> {
-        if self.has_backlog {
-            return Some(BACKLOG);
-        }
-        self.may_fail_over(missed_at)
-            .then_some("The alert belongs to no site, so it waits for as long as the failover of an HA pair takes.")
-    }
-
-    /// Whether the failover of an HA pair may still be in progress. No node knows of a failover before its timeout.
-    fn may_fail_over(&self, missed_at: TimeNs) -> bool {
-        self.failover_timeout
-            .is_some_and(|timeout| !self.at.is_past(missed_at + timeout, timeout.max(FAILOVER_EXTRA_MIN)))
     }
 }
 
-fn equalities(selector: &VectorSelector) -> Labels {
+/// Whether the selector names a job that Narthex scrapes itself, so that no sender has its samples.
+pub(crate) fn is_scraped(survey: &SiteSurvey, selector: &VectorSelector) -> bool {
     let mut labels = LabelsBuilder::default();
     for matcher in selector.matchers.iter().filter(|matcher| matcher.op() == MatchOp::Equal) {
         labels.set(matcher.name(), matcher.value());
     }
-    labels.build()
+    survey.is_own(&labels.build())
 }
 
 #[cfg(test)]
@@ -189,7 +205,7 @@ mod tests {
     use sites::SiteDelays;
 
     use super::*;
-    use crate::senders::inputs::{InputHolds, TenantInput};
+    use crate::holds::inputs::{InputHolds, TenantInput};
 
     fn labels(text: &str) -> Labels {
         Labels::from_pairs(text.split(' ').filter_map(|pair| pair.split_once('='))).unwrap()
@@ -212,7 +228,20 @@ mod tests {
     fn holds(second: i64, sites: Vec<Site>) -> SenderHolds {
         let names = vec!["cluster".to_owned(), "region".to_owned()];
         let survey = Arc::new(SiteSurvey::new(time(second), names, sites, [labels("job=own region=x")].into()));
-        SenderHolds { survey, at: time(second).into(), interval: DurationMs::secs(15), ..SenderHolds::default() }
+        let window = Some(DurationMs::ZERO);
+        SenderHolds {
+            survey,
+            at: time(second).into(),
+            interval: DurationMs::secs(15),
+            window,
+            ..SenderHolds::default()
+        }
+    }
+
+    impl SenderHolds {
+        fn with_window(self, window: DurationMs) -> SenderHolds {
+            SenderHolds { window: Some(window), ..self }
+        }
     }
 
     /// The alert was first missed at second 1000.
@@ -255,7 +284,6 @@ mod tests {
             ("silent", 4500, eu(950), true),
             ("silent for an hour, but Narthex has held it up", 4550, eu(950), true),
             ("late", 2000, eu(1900), true),
-            ("late for an hour", 4600, eu(4500), false),
             ("ended", 1000, Site { is_stale: true, ..eu(995) }, false),
             ("back with a hole", 1320, Site { last_gap: range(950, 1200), ..eu(1319) }, true),
             ("the hole has settled", 1321, Site { last_gap: range(950, 1200), ..eu(1319) }, false),
@@ -294,7 +322,7 @@ mod tests {
         ] {
             let expr = parse_expr(text, &ParseOptions::STABLE).unwrap();
             assert_eq!(holds.keeps_pending(&expr).is_some(), is_held, "{text}");
-            assert_eq!(SenderHolds::default().keeps_pending(&expr), None);
+            assert!(SenderHolds::default().keeps_pending(&expr).is_none());
         }
     }
 
@@ -308,18 +336,41 @@ mod tests {
     }
 
     #[test]
-    fn only_alerts_without_a_site_wait_for_the_failover_of_a_pair() {
-        for (timeout, second, is_kept) in [(2, 1016, true), (2, 1017, false), (30, 1059, true), (30, 1060, false)] {
-            let failover_timeout = Some(DurationMs::secs(timeout));
-            let holds = SenderHolds { failover_timeout, ..holds(second, vec![site("cluster=eu", second)]) };
-            assert_eq!(["", "cluster=eu", "job=own"].map(|alert| keeps(&holds, alert)), [is_kept, false, false]);
+    fn other_alerts_wait_for_the_failover_of_a_pair_only_while_a_site_is_behind() {
+        for (case, second, newest, is_kept) in [
+            ("current", 1000, 980, false),
+            ("behind", 1000, 975, true),
+            ("still behind", 1055, 975, true),
+            ("for longer than a failover takes", 1000, 900, false),
+            ("held for as long as a failover takes", 1060, 1030, false),
+        ] {
+            let sites = vec![site("cluster=eu", newest), site("cluster=us", second)];
+            let failover_timeout = Some(DurationMs::secs(30));
+            let holds = SenderHolds { failover_timeout, window: None, ..holds(second, sites) };
+            let kept = ["", "cluster=eu", "cluster=us", "job=own"].map(|alert| keeps(&holds, alert));
+            assert_eq!(kept, [is_kept, is_kept, false, false], "{case}");
+        }
+    }
+
+    #[test]
+    fn only_a_backlog_holds_the_alert_of_a_silent_site_without_a_for() {
+        for has_backlog in [false, true] {
+            let holds = SenderHolds { has_backlog, window: None, ..holds(1015, vec![site("cluster=eu", 700)]) };
+            assert_eq!(keeps(&holds, "cluster=eu"), has_backlog);
         }
     }
 
     #[test]
     fn an_alert_over_several_tenants_waits_only_for_its_source() {
         let input = |name: &str, holds: SenderHolds| {
-            (name.to_owned(), TenantInput { tenant: TenantId::new(name).unwrap(), is_owner: name == "p", holds })
+            (
+                name.to_owned(),
+                TenantInput {
+                    tenant: TenantId::new(name).unwrap(),
+                    source: (name != "p").then(|| name.to_owned()),
+                    holds,
+                },
+            )
         };
         let inputs = [
             input("a", holds(1015, vec![site("cluster=eu", 900), site("cluster=us", 900)])),
