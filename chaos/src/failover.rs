@@ -1,4 +1,5 @@
-//! Compares the monitoring of a cluster with that of an undisturbed process, while one node or zone fails at a time.
+//! Compares the monitoring of a cluster with that of an undisturbed process, while one node, zone, link or disk fails
+//! at a time.
 //!
 //! A [`Scenario`] follows from a seed. Both sides scrape the targets of one `workload`, get its pushed samples and
 //! evaluate its rules. `nodes` performs the faults, and [`check`] compares what the sides have stored and sent.
@@ -45,6 +46,28 @@ pub enum Fault {
     Freeze,
     /// Holds back all traffic between nodes. Targets and the Alertmanager stay reachable.
     CutOff,
+    /// The zone cannot call the next one. The third reaches both.
+    LinkToNext,
+    LinkFromNext,
+    /// Both of these.
+    Link,
+    /// Two ingesters and the Raft leader cannot call each other. All-in-one nodes only cannot call the leader, which
+    /// would otherwise be cut off.
+    LeaderWithoutIngesters,
+    /// No sync returns, for so long that the node is stalled and down.
+    HungDisk,
+    /// No sync returns at the ingesters of the other two zones, so all writes stall.
+    HungWals,
+    /// Restarts three times.
+    Flap,
+    /// Sets the clock back and ahead, by less than the evaluation lag.
+    ClockStep,
+}
+
+impl Fault {
+    fn breaks_link(self) -> bool {
+        matches!(self, Fault::LinkToNext | Fault::LinkFromNext | Fault::Link)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -65,30 +88,39 @@ pub struct Step {
 }
 
 impl Scenario {
-    /// Has each fault once. Seeds 1 to 6 cover each interval and each offset in both layouts.
+    /// Has each fault once, and breaks each link among all-in-one nodes. Seeds 1 to 6 cover each interval and each offset
+    /// in both layouts.
     pub fn from_seed(seed: u64) -> Scenario {
         let mut random = Random::new(seed);
-        let mut below = |count: i64| usize::try_from(random.between(0, count)).expect("not negative");
-        let mut faults = Fault::value_variants().to_vec();
+        let mut below = |count: usize| usize::try_from(random.between(0, count as i64)).expect("not negative");
+        let layout = if seed % 2 == 1 { Layout::AllInOne } else { Layout::Roles };
         let mut steps = Vec::new();
-        for left in (1..=4).rev() {
-            let role = [None, None, Some("scraper"), Some("ruler"), Some("ingester")][below(5)];
-            steps.push(Step { fault: faults.remove(below(left)), zone: 1 + below(3), role });
+        for fault in Fault::value_variants().iter().copied() {
+            let zone = 1 + below(3);
+            let zones = if fault.breaks_link() && layout == Layout::AllInOne { 1..=3 } else { zone..=zone };
+            for zone in zones {
+                let role = [None, None, Some("scraper"), Some("ruler"), Some("ingester")][below(5)];
+                steps.insert(below(steps.len() + 1), Step { fault, zone, role });
+            }
         }
         let third = |number: u64| usize::try_from(number % 3).expect("below 3");
         Scenario {
-            layout: if seed % 2 == 1 { Layout::AllInOne } else { Layout::Roles },
+            layout,
             scrape_interval_ms: [15_000, 30_000, 60_000][third(seed / 2)],
             query_offset_ms: [0, 60_000, 300_000][third(seed / 2 + seed / 6)],
             steps,
         }
     }
 
+    fn has(&self, fault: Fault) -> bool {
+        self.steps.iter().any(|step| step.fault == fault)
+    }
+
     /// `folder` must be empty. Both paths must be absolute.
     pub fn perform(&self, binary: &Path, folder: &Path) -> Result<History> {
         let mut workload = Workload::start(self, folder)?;
         let (_reference, reference_address) = start_reference(binary, folder, &workload)?;
-        let mut nodes = Nodes::start(self.layout, binary, folder, workload.config(Side::Subject))?;
+        let mut nodes = Nodes::start(self, binary, folder, &workload)?;
         workload.start_pushing(Side::Reference, vec![reference_address.clone()]);
         workload.start_pushing(Side::Subject, nodes.addresses_of("distributor"));
         // Rates need two scrapes, and the alerts over recorded rates two evaluations.
@@ -107,7 +139,11 @@ impl Scenario {
         let observe = |side: Side, address: &str| -> Result<Observations> {
             let read = |selector: &str| read_samples(address, selector, began_ms - 2 * self.scrape_interval_ms);
             let notifications = workload.notifications(side);
-            Ok(Observations { up: read("up")?, recorded: read(r#"{__name__=~".+:sum"}"#)?, notifications })
+            Ok(Observations {
+                up: read(r#"up{job="app"}"#)?,
+                recorded: read(r#"{__name__=~".+:sum"}"#)?,
+                notifications,
+            })
         };
         Ok(History {
             scenario: self.clone(),
@@ -126,7 +162,7 @@ fn start_reference(binary: &Path, folder: &Path, workload: &Workload) -> Result<
     std::fs::write(folder.join("reference.yml"), workload.config(Side::Reference)).context("write reference.yml")?;
     let mut command = process::command(binary);
     command.current_dir(folder).args(["all", "--config.file=reference.yml", "--storage.path=reference"]);
-    command.arg(format!("--web.listen-address={address}"));
+    command.arg(format!("--web.listen-address={address}")).arg(workload.tenants_flag());
     let mut process = Process::start(command, &folder.join("reference.log"))?;
     process.until_ready(&address, "/-/ready", PATIENCE)?;
     Ok((process, address))

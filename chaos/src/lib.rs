@@ -18,6 +18,7 @@ pub mod features;
 pub mod load;
 pub mod ordinary;
 pub mod owner;
+pub mod preload;
 pub mod proxy;
 pub mod random;
 pub mod reconcile;

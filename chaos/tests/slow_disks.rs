@@ -1,9 +1,7 @@
 //! The disk of a single process or of the leading ruler hangs, or is slow.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
-
 use anyhow::{Context, Result, ensure};
+use chaos::preload::{SLOW_SYNCS, compile};
 use e2e::alertmanager::Alertmanager;
 use e2e::narthex::Setup;
 use harness::{Client, now_ms};
@@ -11,19 +9,46 @@ use rig::cluster::{Cluster, PATIENCE};
 use rig::write::{self, Series};
 use rig::{api, process, wait};
 
-const SLOW_SYNCS: &str = include_str!("../src/random/slow_sync.c");
-
 #[test]
 fn a_process_whose_syncs_hang_sends_an_alert() -> Result<()> {
     let push = |client: &mut Client| write::push(client, &[Series::new("m", &[]).with_sample(now_ms(), 1.0)]);
     check_alert(SLOW_SYNCS, 4, push, "NarthexLogFailing")
 }
 
-/// The query writes `queries.active`, and so blocks the only shared thread. Log output hangs, too.
+const HUNG_CALLS: &str = include_str!("hung_calls.c");
+
+/// A new connection blocks the only shared thread. Log output hangs, too.
 #[test]
-fn a_process_whose_writes_hang_sends_an_alert() -> Result<()> {
+fn a_process_whose_runtime_is_blocked_sends_an_alert() -> Result<()> {
     let query = |client: &mut Client| api::query(client, "m", now_ms()).map(drop);
-    check_alert(include_str!("hung_writes.c"), 1, query, "NarthexProcessStalled")
+    check_alert(&format!("#define HANG_ACCEPT\n{HUNG_CALLS}"), 1, query, "NarthexProcessStalled")
+}
+
+/// Each query is logged, and is in `queries.active` for a while.
+#[test]
+fn queries_go_on_while_all_writes_to_files_hang() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let delay_file = folder.path().join("delay");
+    let query_log = folder.path().join("queries.log");
+    let config = format!("global: {{query_log_file: {}}}", query_log.display());
+    let mut setup = Setup::narthex(folder.path())?.with_config(&config);
+    setup.flags.push("--log.level=debug".to_owned());
+    setup.environment.extend([
+        ("LD_PRELOAD".to_owned(), compile(folder.path(), HUNG_CALLS)?.display().to_string()),
+        ("CHAOS_SYNC_DELAY".to_owned(), delay_file.display().to_string()),
+        ("TOKIO_WORKER_THREADS".to_owned(), "1".to_owned()),
+    ]);
+    let mut server = setup.start()?;
+    std::fs::write(&delay_file, "")?;
+    for _ in 0..5 {
+        api::query(&mut server.client, "count_over_time(vector(1)[1d:1s])", now_ms())?;
+    }
+    std::fs::remove_file(&delay_file)?;
+    wait::until_ok("the queries are logged", PATIENCE, || {
+        ensure!(std::fs::read_to_string(&query_log)?.lines().count() == 5);
+        Ok(())
+    })?;
+    server.stop()
 }
 
 /// `request` meets the disk that hangs.
@@ -99,12 +124,4 @@ fn check_leader(sync_ms: i32) -> Result<()> {
     std::fs::remove_file(delay_file(&slow))?;
     cluster.start(&store)?;
     cluster.until_not_said(&slow, "NarthexRaftLogSlow")
-}
-
-/// Returns a library for `LD_PRELOAD`.
-fn compile(folder: &Path, source: &str) -> Result<PathBuf> {
-    std::fs::write(folder.join("disk.c"), source)?;
-    let arguments = ["-shared", "-fPIC", "-o", "disk.so", "disk.c", "-ldl"];
-    ensure!(Command::new("cc").args(arguments).current_dir(folder).status()?.success());
-    Ok(folder.join("disk.so"))
 }

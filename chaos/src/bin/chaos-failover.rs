@@ -9,12 +9,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use benches::machine;
-use chaos::failover::{Layout, Scenario};
+use chaos::failover::{Fault, Layout, Scenario};
 use chaos::seeds;
 use clap::Parser;
 
-/// Kills, restarts, freezes and cuts off nodes, and compares scrapes, recorded series and notifications with those of
-/// an undisturbed process.
+/// Breaks nodes, links, disks and clocks, and compares scrapes, recorded series and notifications with those of an
+/// undisturbed process.
 #[derive(Parser)]
 #[command(name = "chaos-failover", version)]
 struct Arguments {
@@ -27,6 +27,9 @@ struct Arguments {
     /// Replaces the layout of the seed.
     #[arg(long)]
     layout: Option<Layout>,
+    /// Performs only the faults of these kinds.
+    #[arg(long, value_delimiter = ',')]
+    faults: Option<Vec<Fault>>,
     /// The binary under test; otherwise `NARTHEX_BIN`, or `narthex` beside this program.
     #[arg(long)]
     program: Option<PathBuf>,
@@ -50,6 +53,7 @@ fn run_seed(arguments: &Arguments, binary: &Path, work: &Path, seed: u64) -> Res
     let folder = seeds::empty_folder(work, seed)?;
     let mut scenario = Scenario::from_seed(seed);
     scenario.layout = arguments.layout.unwrap_or(scenario.layout);
+    scenario.steps.retain(|step| arguments.faults.as_ref().is_none_or(|faults| faults.contains(&step.fault)));
     let history = scenario.perform(binary, &folder).with_context(|| format!("logs: {}", folder.display()))?;
     let violations = history.violations();
     let verdict = if violations.is_empty() { "passed" } else { "FAILED" };

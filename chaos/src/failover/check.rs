@@ -6,7 +6,7 @@ use std::time::Duration;
 use rig::api::Points;
 
 use super::workload::TARGETS;
-use super::{EVALUATION_INTERVAL_MS, Scenario};
+use super::{EVALUATION_INTERVAL_MS, FAULT_DURATION, Fault, Scenario};
 use crate::random::history::Notification;
 
 /// Another ruler evaluates the groups of a failed one within this time, even if the leader has failed too.
@@ -47,10 +47,14 @@ struct Transition<'a> {
 impl History {
     /// Describes what the person on call would have noticed. Empty if the run has passed.
     pub fn violations(&self) -> Vec<String> {
+        let stall_ms = if self.scenario.has(Fault::HungWals) { FAULT_DURATION.as_millis() as i64 } else { 0 };
         let checks = [
             ("lost scrapes", self.lost_scrapes()),
             ("wrong recorded samples", self.wrong_recorded_samples()),
-            ("missing or late notifications", self.unmatched(&self.reference, &self.subject, RULER_FAILOVER_MS)),
+            (
+                "missing or late notifications",
+                self.unmatched(&self.reference, &self.subject, RULER_FAILOVER_MS + stall_ms),
+            ),
             ("false notifications", self.unmatched(&self.subject, &self.reference, 0)),
             ("wrong steady alerts", self.unsteady_alerts()),
             ("false alerts about Narthex", self.false_own_alerts()),
@@ -81,7 +85,7 @@ impl History {
         (self.began_ms..self.ended_ms).contains(&at_ms)
     }
 
-    /// Each fault ends before a scraper may suspect a broken link, and none is an outage for rules.
+    /// No fault loses samples, and a broken link between scrapers ends before it is sent as an alert.
     fn false_own_alerts(&self) -> Vec<String> {
         let names = self.subject.notifications.iter().map(|one| one.name.clone());
         names.filter(|name| matches!(name.as_str(), "NarthexScraperUnreachable" | "NarthexAlertsHeld")).collect()

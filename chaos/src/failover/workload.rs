@@ -1,4 +1,4 @@
-//! The targets, the sender, the rules and the Alertmanager of both sides.
+//! The targets, the senders, the rules and the Alertmanager of both sides.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -34,6 +34,7 @@ pub(super) struct Workload {
     shared: Arc<Shared>,
     server: Server,
     rule_file: PathBuf,
+    tenants_file: PathBuf,
 }
 
 struct Shared {
@@ -48,6 +49,8 @@ impl Workload {
         // Both sides use one path, so that they evaluate at the same times.
         let rule_file = folder.join("rules.yml");
         std::fs::write(&rule_file, rules(scenario.scrape_interval_ms).to_string()).context("write rules.yml")?;
+        let tenants_file = folder.join("tenants.yml");
+        std::fs::write(&tenants_file, "defaults: {ha_pairs: {enabled: true}}").context("write tenants.yml")?;
         let shared = Arc::new(Shared {
             scenario: scenario.clone(),
             notifications: Mutex::default(),
@@ -59,7 +62,11 @@ impl Workload {
         }))?;
         let probed = Arc::downgrade(&shared);
         spawn(move || measure_stalls(&probed));
-        Ok(Workload { shared, server, rule_file })
+        Ok(Workload { shared, server, rule_file, tenants_file })
+    }
+
+    pub(super) fn tenants_flag(&self) -> String {
+        format!("--tenants.file={}", self.tenants_file.display())
     }
 
     pub(super) fn config(&self, side: Side) -> String {
@@ -82,17 +89,28 @@ impl Workload {
         config.to_string()
     }
 
-    /// Sends each request to the first of `addresses` that accepts it.
+    /// Starts an HA pair, whose replicas prefer different nodes.
     pub(super) fn start_pushing(&mut self, side: Side, mut addresses: Vec<String>) {
+        for replica in ["a", "b"] {
+            self.start_sender(side, replica, addresses.clone());
+            addresses.rotate_left(1);
+        }
+    }
+
+    /// Sends each request to the first of `addresses` that accepts it.
+    fn start_sender(&self, side: Side, replica: &'static str, mut addresses: Vec<String>) {
         let shared = Arc::downgrade(&self.shared);
         let mut pending = Vec::new();
         spawn(move || {
             while let Some(shared) = shared.upgrade() {
-                let sample = |number: i64| {
-                    let value = shared.broken(number * TARGETS / PUSHED_SERIES);
-                    Series::new("pushed_broken", &[("device", &number.to_string())]).with_sample(now_ms(), value)
+                let sample = |name, device: i64, value| {
+                    let labels = [("__replica__", replica), ("cluster", "edge"), ("device", &device.to_string())];
+                    Series::new(name, &labels).with_sample(now_ms(), value)
                 };
-                pending.extend((0..PUSHED_SERIES).map(sample));
+                for device in 0..PUSHED_SERIES {
+                    let broken = shared.broken(device * TARGETS / PUSHED_SERIES);
+                    pending.extend([sample("up", device, 1.0), sample("pushed_broken", device, broken)]);
+                }
                 for _ in 0..addresses.len() {
                     match write::push(&mut Client::new(&addresses[0], PUSH_TIMEOUT), &pending) {
                         Ok(()) => pending.clear(),
@@ -136,25 +154,33 @@ impl Shared {
         Ok(Reply::text(200, ""))
     }
 
-    /// Alternates between 1 and 0, at another time for each target. Each state lasts for a scrape and two evaluations,
-    /// so that both sides see it, also through `for`.
+    /// Alternates between 1 and 0, at another time for each target.
     fn broken(&self, target: i64) -> f64 {
-        let state_ms = self.scenario.scrape_interval_ms + 2 * EVALUATION_INTERVAL_MS + 5000;
+        let state_ms = state_ms(self.scenario.scrape_interval_ms);
         ((now_ms() + target * 2 * state_ms / TARGETS) / state_ms % 2) as f64
     }
+}
+
+/// A state lasts for a scrape and two evaluations, so that both sides see it, also through `for`.
+fn state_ms(scrape_interval_ms: i64) -> i64 {
+    scrape_interval_ms + 2 * EVALUATION_INTERVAL_MS + 5000
 }
 
 /// Each rule has its own group, so that all rulers evaluate some.
 fn rules(scrape_interval_ms: i64) -> Value {
     let short_rate = format!("rate(seconds_total[{}ms])", 2 * scrape_interval_ms);
+    // A pending alert that is held outlives its state, and fires in the next.
+    let never = format!("{}ms", state_ms(scrape_interval_ms) + scrape_interval_ms + EVALUATION_INTERVAL_MS);
     let rules = [
         json!({"record": "traffic:sum", "expr": format!("sum(rate(seconds_total[{}ms]))", 4 * scrape_interval_ms)}),
         json!({"record": "instance:broken", "expr": "broken"}),
         json!({"record": "instance:rate", "expr": short_rate}),
         json!({"alert": "Broken", "expr": "broken == 1"}),
         json!({"alert": "BrokenFor", "expr": "broken == 1", "for": format!("{EVALUATION_INTERVAL_MS}ms")}),
+        json!({"alert": "Never", "expr": "broken == 1", "for": never}),
         json!({"alert": "BrokenRecorded", "expr": "instance:broken == 1"}),
         json!({"alert": "BrokenPushed", "expr": "pushed_broken == 1"}),
+        json!({"alert": "BrokenWithoutSite", "expr": "max by (device) (pushed_broken) == 1"}),
         json!({"alert": "Steady", "expr": format!("rate(seconds_total[{}ms]) > 0", 3 * scrape_interval_ms)}),
         json!({"alert": "SteadyRecorded", "expr": "last_over_time(instance:rate[35s]) > 0"}),
     ];

@@ -88,9 +88,7 @@ impl<'a> Nodes<'a> {
         recorder: Arc<Recorder>,
     ) -> Result<Nodes<'a>> {
         if run.slows_disks() {
-            std::fs::write(run.folder.join("slow_sync.c"), include_str!("slow_sync.c"))?;
-            let arguments = ["-shared", "-fPIC", "-o", "slow_sync.so", "slow_sync.c", "-ldl"];
-            super::bucket::output(Command::new("cc").args(arguments).current_dir(&run.folder))?;
+            crate::preload::compile(&run.folder, crate::preload::SLOW_SYNCS)?;
         }
         let format = run.binaries.is_recent.then_some(Format::Parquet);
         let owners = surroundings.owners.clone();
@@ -266,7 +264,7 @@ impl<'a> Nodes<'a> {
             command.args(["FAKETIME_CACHE_DURATION=1", "DONT_FAKE_MONOTONIC=1"]);
         }
         if self.run.slows_disks() {
-            preloaded.push("./slow_sync.so".to_owned());
+            preloaded.push("./preload.so".to_owned());
             command.arg(format!("CHAOS_SYNC_DELAY={name}.sync"));
         }
         command.arg(format!("LD_PRELOAD={}", preloaded.join(":")));
