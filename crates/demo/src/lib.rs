@@ -2,6 +2,7 @@
 //!
 //! The nodes are ordinary `narthex all`. The demo knows them only by their command lines, signals and HTTP API.
 
+mod firewall;
 mod nodes;
 mod observer;
 mod sandbox;

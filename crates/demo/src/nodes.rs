@@ -10,6 +10,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+use crate::firewall::Firewall;
 use crate::sandbox::Sandbox;
 use crate::{Error, failed};
 
@@ -17,7 +18,7 @@ pub(crate) const GROUP_SIZE: usize = 3;
 const FIRST_NODES: usize = 2 * GROUP_SIZE;
 /// Maximum number of nodes. Protects the memory of the host.
 const NODES_MAX: usize = 15;
-/// HTTP uses the free ones of this many ports, and gRPC those of the next as many.
+/// HTTP uses the free ones of this many ports, and gRPC those of the next as many: two for each node.
 const PORTS: u16 = 100;
 
 /// Covering loses no scrape at intervals from six seconds on.
@@ -38,7 +39,10 @@ pub(crate) struct DemoNodes {
 pub(crate) struct DemoNode {
     pub(crate) name: String,
     pub(crate) http: SocketAddr,
+    /// The address that other nodes call, at which `firewall` listens.
     grpc: SocketAddr,
+    grpc_behind_firewall: SocketAddr,
+    pub(crate) firewall: Firewall,
     child: Option<Child>,
     is_paused: bool,
 }
@@ -76,18 +80,29 @@ impl DemoNodes {
         if self.all.len() == NODES_MAX {
             return Err(Error::Rejected(format!("the demo has at most {NODES_MAX} nodes")));
         }
-        let http = self.free_address(0)?;
-        let grpc = self.free_address(PORTS)?;
+        let http = self.free_address(0, None)?;
+        let grpc = self.free_address(PORTS, None)?;
+        let grpc_behind_firewall = self.free_address(PORTS, Some(grpc))?;
+        let firewall = Firewall::start(grpc, grpc_behind_firewall).map_err(failed("listen for gRPC"))?;
         self.added += 1;
-        self.all.push(DemoNode { name: format!("node-{}", self.added), http, grpc, child: None, is_paused: false });
+        self.all.push(DemoNode {
+            name: format!("node-{}", self.added),
+            http,
+            grpc,
+            grpc_behind_firewall,
+            firewall,
+            child: None,
+            is_paused: false,
+        });
         self.write_targets(None)?;
         Ok(self.all.len() - 1)
     }
 
-    /// Starts a stopped node, or lets a paused one continue.
+    /// Starts a stopped node, or lets a paused one continue. Repairs its links.
     pub(crate) fn start(&mut self, index: usize) -> Result<(), Error> {
         let mut command = self.command(&["all", "--config.file=prometheus.yml", "--objstore.config-file=bucket.yml"]);
         let node = &mut self.all[index];
+        node.firewall.set_closed(false);
         if node.child.is_some() {
             return node.signal(Signal::CONT);
         }
@@ -99,7 +114,8 @@ impl DemoNodes {
             "--cluster.move-after=10s".to_owned(),
             format!("--storage.path={name}"),
             format!("--web.listen-address={}", node.http),
-            format!("--grpc.listen-address={}", node.grpc),
+            format!("--grpc.listen-address={}", node.grpc_behind_firewall),
+            format!("--grpc.advertise-address={}", node.grpc),
         ]);
         let log = File::options().create(true).append(true).open(self.sandbox.path(&format!("{name}.log")));
         command.stdout(Stdio::null()).stderr(log.map_err(failed("open a log"))?);
@@ -151,11 +167,12 @@ impl DemoNodes {
         command
     }
 
-    fn free_address(&self, offset: u16) -> Result<SocketAddr, Error> {
+    fn free_address(&self, offset: u16, taken: Option<SocketAddr>) -> Result<SocketAddr, Error> {
         let ip = self.first_address.ip();
         let first = self.first_address.port().saturating_add(offset);
         let is_free = |address: &SocketAddr| {
-            !self.all.iter().any(|node| [node.http, node.grpc].contains(address)) && TcpListener::bind(address).is_ok()
+            let is_own = |node: &DemoNode| [node.http, node.grpc, node.grpc_behind_firewall].contains(address);
+            Some(*address) != taken && !self.all.iter().any(is_own) && TcpListener::bind(address).is_ok()
         };
         let free = (first..first.saturating_add(PORTS)).map(|port| SocketAddr::new(ip, port)).find(is_free);
         free.ok_or_else(|| Error::Rejected(format!("{ip} has no free port near {first}: change --web.listen-address")))
@@ -181,6 +198,7 @@ impl DemoNode {
     pub(crate) fn describe(&self) -> String {
         let state = match &self.child {
             Some(child) if self.is_paused => format!("paused, process {}", child.id()),
+            Some(child) if self.firewall.is_closed() => format!("unreachable for other nodes, process {}", child.id()),
             Some(child) => format!("running, process {}", child.id()),
             None => "stopped".to_owned(),
         };

@@ -68,8 +68,10 @@ impl Observer {
         let group_count = groups.len();
         let mut changes = self.keep_changed(statements);
 
-        self.is_repaired = group_count >= 2 && repaired >= group_count * GROUP_SIZE;
-        self.was_disturbed |= !changes.is_empty() || !self.is_repaired && !nodes.iter().all(DemoNode::is_running);
+        let has_broken_link = nodes.iter().any(|node| node.firewall.is_closed());
+        self.is_repaired = group_count >= 2 && repaired >= group_count * GROUP_SIZE && !has_broken_link;
+        self.was_disturbed |=
+            !changes.is_empty() || has_broken_link || !self.is_repaired && !nodes.iter().all(DemoNode::is_running);
         if self.is_repaired && std::mem::take(&mut self.was_disturbed) {
             changes.push("repaired".to_owned());
         }

@@ -23,7 +23,8 @@ const CALM_DURATION: Duration = Duration::from_secs(3);
 const HELP: &str = "  kill N    ends node N with SIGKILL
   pause N   freezes it with SIGSTOP
   wipe N    kills it and deletes its disk
-  start N   starts it again, or lets it continue
+  cut N     breaks the links from all other nodes to it
+  start N   undoes any of these
   add       starts a spare; three spares form a new group
   drain N   moves the samples and the vote of node N to a spare
   status    shows the health of the cluster, and the URLs of its nodes
@@ -89,8 +90,10 @@ impl Session<'_> {
     /// Breaks one node at a time, which the cluster promises to survive.
     async fn draw_faults(&mut self, duration: Duration) -> Result<(), Error> {
         let began = Instant::now();
-        let mut faults = ["kill", "pause", "wipe"];
+        let mut faults = vec!["kill", "pause", "wipe"];
         faults.shuffle(&mut rand::rng());
+        // Two minutes may end before the fourth fault.
+        faults.insert(rand::random_range(0..faults.len()), "cut");
         for fault in faults.iter().cycle() {
             self.watch(CALM_DURATION).await?;
             let name = self.nodes.all[rand::random_range(0..self.nodes.all.len())].name.clone();
@@ -144,6 +147,11 @@ impl Session<'_> {
             ["kill", name] => nodes.find(name).map(|index| nodes.all[index].kill())?,
             ["pause", name] => nodes.find(name).and_then(|index| nodes.all[index].pause())?,
             ["wipe", name] => nodes.wipe(nodes.find(name)?)?,
+            ["cut", name] => {
+                nodes.all[nodes.find(name)?].firewall.set_closed(true);
+                // No node may notice a short cut, but its end is reported.
+                self.watch(Duration::ZERO).await?;
+            }
             ["start", name] => nodes.start(nodes.find(name)?)?,
             ["add"] => {
                 let index = nodes.add()?;
@@ -157,7 +165,7 @@ impl Session<'_> {
                 self.screen.text(&self.scrapes().await);
                 self.screen.text(&self.canary.verdict().counts.to_string());
             }
-            [command @ ("kill" | "pause" | "wipe" | "start" | "drain"), ..] => {
+            [command @ ("kill" | "pause" | "wipe" | "cut" | "start" | "drain"), ..] => {
                 return Err(Error::Rejected(format!("name one node, as in `{command} 2`")));
             }
             ["help"] => self.screen.text(HELP),

@@ -99,6 +99,8 @@ fn the_cluster_survives_each_command_of_the_prompt() -> Result<()> {
     demo.enter("kill 4\npause 1", "alert TargetDown for node-4 fires")?;
     demo.until_printed("node-1 is down")?;
     demo.enter("start 1\nstart node-4", "s repaired")?;
+    demo.enter("cut 6\nstatus", "unreachable for other nodes")?;
+    demo.enter("start 6", "s repaired")?;
     let sandbox =
         fs::read_dir(&demo.folder)?.flatten().find(|entry| entry.path().is_dir()).context("no folder")?.path();
     demo.enter("add", "node-7 is up")?;
