@@ -10,7 +10,8 @@ cd "$(dirname "$0")/.."
 cache=${XDG_CACHE_HOME:-$HOME/.cache}
 # Outside the build folder, because compiling RocksDB is slow.
 libraries=$cache/narthex-libraries/static
-case ${1:-} in
+purpose=${1:-}
+case $purpose in
   '' | --runner) tests=false ;;
   --tests) tests=true ;;
   *) echo "usage: tools/setup.sh [--runner | --tests]" >&2 && exit 2 ;;
@@ -39,9 +40,9 @@ TEXT
 install_with_apt() {
   local packages="" package sudo=""
   # bindgen reads RocksDB's header with libclang. mold links in a fifth of the time.
-  local wanted="gcc g++ libc6-dev make ca-certificates libclang-dev librocksdb-dev mold"
+  local wanted="gcc g++ libc6-dev make ca-certificates libclang-dev librocksdb-dev mold xz-utils"
   if $tests; then
-    wanted="$wanted binutils curl procps xz-utils"
+    wanted="$wanted binutils curl procps"
     # Python runs an S3 server and a sample application (tools/peers.sh). Regular expressions are compared with Go's.
     python3 -c 'import ensurepip' 2>/dev/null || wanted="$wanted python3-venv"
     has go || wanted="$wanted golang-go"
@@ -75,7 +76,8 @@ name_what_is_missing() {
   local missing="" program
   for program in cc c++ make; do has $program || missing="$missing $program"; done
   has_libclang || missing="$missing libclang"
-  if $tests; then for program in curl tar xz; do has $program || missing="$missing $program"; done; fi
+  if [ -n "$purpose" ]; then for program in tar xz; do has $program || missing="$missing $program"; done; fi
+  if $tests; then has curl || missing="$missing curl"; fi
   [ -n "$missing" ] || return 0
   cat >&2 <<TEXT
 The build needs:$missing. To get them:

@@ -71,9 +71,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/cache@v5
         with:
-          path: |
-            ~/.cache/narthex-released/*/narthex.xz
-            ~/.cache/narthex-released/*/flags.txt
+          path: ~/.cache/narthex-released/*/narthex.xz
           key: released-${{ runner.arch }}-${{ hashFiles('tests/released.txt') }}
       - run: make test-upgrades
 

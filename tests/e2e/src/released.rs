@@ -1,11 +1,12 @@
 //! Released versions of Narthex with their data, for tests of upgrades.
 //!
-//! The folder that `NARTHEX_RELEASED` names has a folder for each commit of `tests/released.txt`, with the binary
-//! (`narthex.xz`), a data directory and configuration file (`data.tar.xz`), recorded responses of the binary about this
-//! data (`answers.json`), and the help of its sub-commands (`flags.txt`). If the data has rule groups from the rules
-//! API, `rules.yml` is that API's list of them. Later versions have further data (`NAME.tar.xz`), with flags and
-//! responses (`NAME-answers.json`): `tenants` has several tenants, and `history` has Parquet blocks and their backup.
-//! `tools/released.sh` builds such a folder, with only the binary and its help.
+//! `tests/e2e/released/` has a folder for each version of `tests/released.txt`, with a data directory and configuration file
+//! (`data.tar.xz`), recorded responses of the binary about this data (`answers.json`), and the help of its sub-commands
+//! (`flags.txt`). If the data has rule groups from the rules API, `rules.yml` is that API's list of them. Later versions
+//! have further data (`NAME.tar.xz`), with flags and responses (`NAME-answers.json`): `tenants` has several tenants, and
+//! `history` has Parquet blocks and their backup.
+//!
+//! The binaries are `COMMIT/narthex.xz` in the folder that `NARTHEX_RELEASED` names. `tools/released.sh` builds them.
 
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt as _;
@@ -19,7 +20,7 @@ use serde_json::Value;
 pub struct Released {
     /// Such as `0.5`.
     pub version: String,
-    folder: PathBuf,
+    commit: &'static str,
 }
 
 /// A request to the HTTP API, and the recorded response.
@@ -41,29 +42,28 @@ pub struct FurtherData {
 
 const LIST: &str = include_str!("../../released.txt");
 
-/// All released versions, oldest first. For those that are missing, the test is reported as skipped in part.
-pub fn all() -> Vec<Released> {
-    listed().filter_map(|(name, _)| version(name)).collect()
+/// All released versions, oldest first, for tests of their recorded data.
+pub fn recorded() -> Vec<Released> {
+    listed().map(|(name, commit)| Released { version: name.to_owned(), commit }).collect()
 }
 
-/// The same for versions with their recorded data.
-pub fn all_with_data() -> Vec<Released> {
-    all().into_iter().filter(Released::has_data).collect()
+/// The versions with a binary. For the others, the test is reported as skipped in part.
+pub fn all() -> Vec<Released> {
+    listed().filter_map(|(name, _)| version(name)).collect()
 }
 
 pub fn newest() -> Option<Released> {
     version(listed().last().expect("a version is listed").0)
 }
 
-/// If the version is missing, the test is reported as skipped.
+/// If the version has no binary, the test is reported as skipped.
 pub fn version(name: &str) -> Option<Released> {
-    let (_, commit) = listed().find(|(listed, _)| *listed == name).expect("the version is listed");
-    let folder = harness::peer::named("NARTHEX_RELEASED").map(|root| Path::new(&root).join(commit));
-    let folder = folder.filter(|folder| folder.join("narthex.xz").is_file());
-    if folder.is_none() {
+    let released = recorded().into_iter().find(|released| released.version == name).expect("the version is listed");
+    if released.packed_binary().is_none() {
         harness::skip(&format!("the released version {name} (NARTHEX_RELEASED)"));
+        return None;
     }
-    Some(Released { version: name.to_owned(), folder: folder? })
+    Some(released)
 }
 
 fn listed() -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -71,18 +71,9 @@ fn listed() -> impl Iterator<Item = (&'static str, &'static str)> {
 }
 
 impl Released {
-    /// If it has no recorded data, the test is reported as skipped.
-    pub fn has_data(&self) -> bool {
-        let has_data = self.folder.join("data.tar.xz").is_file();
-        if !has_data {
-            harness::skip(&format!("the recorded data of version {} (NARTHEX_RELEASED)", self.version));
-        }
-        has_data
-    }
-
     /// The path of the binary. It is unpacked once, beside the running test.
     pub fn binary(&self) -> Result<PathBuf> {
-        let archive = self.folder.join("narthex.xz");
+        let archive = self.packed_binary().with_context(|| format!("NARTHEX_RELEASED lacks {}", self.version))?;
         let name = format!("released-{}-{}", self.version, archive.metadata()?.len());
         let folder = std::env::current_exe()?.with_file_name(name);
         std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
@@ -106,7 +97,7 @@ impl Released {
     /// Unpacks further data into a folder. `None` if the version has none.
     pub fn unpack_further(&self, name: &str, into: &Path) -> Result<Option<FurtherData>> {
         let archive = format!("{name}.tar.xz");
-        if !self.folder.join(&archive).is_file() {
+        if !self.file(&archive).is_file() {
             return Ok(None);
         }
         self.unpack(&archive, into)?;
@@ -129,11 +120,20 @@ impl Released {
 
     /// The rule groups in its data, as the rules API lists them. `None` if the version has no such API.
     pub fn stored_rules(&self) -> Result<Option<String>> {
-        self.folder.join("rules.yml").is_file().then(|| self.read("rules.yml")).transpose()
+        self.file("rules.yml").is_file().then(|| self.read("rules.yml")).transpose()
+    }
+
+    fn packed_binary(&self) -> Option<PathBuf> {
+        let root = harness::peer::named("NARTHEX_RELEASED")?;
+        Some(Path::new(&root).join(self.commit).join("narthex.xz")).filter(|archive| archive.is_file())
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        harness::checkout().join("tests/e2e/released").join(&self.version).join(name)
     }
 
     fn unpack(&self, archive: &str, into: &Path) -> Result<()> {
-        run(Command::new("tar").arg("-xJf").arg(self.folder.join(archive)).arg("-C").arg(into).arg("--no-same-owner"))
+        run(Command::new("tar").arg("-xJf").arg(self.file(archive)).arg("-C").arg(into).arg("--no-same-owner"))
     }
 
     fn read_json(&self, file: &str) -> Result<Value> {
@@ -141,7 +141,7 @@ impl Released {
     }
 
     fn read(&self, file: &str) -> Result<String> {
-        let path = self.folder.join(file);
+        let path = self.file(file);
         std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
     }
 }

@@ -8,7 +8,7 @@
 //! - `NARTHEX_THANOS`: the binary `thanos`, which reads and serves StoreAPI, and looks for errors in merged blocks.
 //!   Without it, those tests are skipped.
 //! - `NARTHEX_LABEL_PROXY`, `NARTHEX_OAUTH2_PROXY`: the same for `prom-label-proxy` and `oauth2-proxy`.
-//! - `NARTHEX_RELEASED`: a folder of released versions. Without it, tests of upgrades are skipped.
+//! - `NARTHEX_RELEASED`: a folder of released binaries. Without it, tests that run them are skipped.
 //! - `NARTHEX_CGROUP=FOLDER`: a control group below which the test of the greedy tenant creates one of 512 MiB.
 //! - `NARTHEX_FULL=1`: a million series instead of 50,000 in the test of memory, ten thousand random expressions
 //!   instead of one thousand, the tests of overload at full size and with bounds on time, and longer outages in the

@@ -257,7 +257,7 @@ fn take_turn(client: &mut Client, acknowledged: &mut BTreeSet<i64>) -> Result<bo
 
 #[test]
 fn samples_deletions_and_alerts_last_from_one_released_process_to_six_nodes() -> Result<()> {
-    let Some(released) = released::newest().filter(Released::has_data) else { return Ok(()) };
+    let Some(released) = released::newest() else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut site = Site::new(folder.path(), &[])?;
     released.unpack_data(&folder.path().join(OLD))?;
@@ -321,7 +321,7 @@ fn samples_deletions_and_alerts_last_from_one_released_process_to_six_nodes() ->
 
 #[test]
 fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() -> Result<()> {
-    let Some(released) = released::newest().filter(Released::has_data) else { return Ok(()) };
+    let Some(released) = released::newest() else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let old = folder.path().join(OLD);
     std::fs::create_dir(&old)?;

@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::compare::equal;
-use e2e::narthex::{Server, Setup, binary};
+use e2e::narthex::{REQUEST_TIMEOUT, Server, Setup, binary};
 use e2e::released::{self, RecordedResponse, Released};
 use e2e::write::{self, Series};
 use e2e::{api, features, wait};
-use harness::now_ms;
+use harness::{Client, now_ms};
 use serde_json::Value;
 
 /// Ranges are closed every half minute.
@@ -109,6 +109,17 @@ pub(crate) fn setup_on_data(released: &Released, folder: &Path) -> Result<Setup>
     Ok(Setup::narthex(folder)?.with_config(&config).with_flag("--web.enable-rules-api"))
 }
 
+#[test]
+fn the_data_of_every_released_version_opens() -> Result<()> {
+    for released in released::recorded() {
+        let folder = tempfile::tempdir()?;
+        let mut server = setup_on_data(&released, folder.path())?.start()?;
+        check_responses(&mut server, &released.responses()?).with_context(|| released.version.clone())?;
+        check_stored_rules(&mut server, &released).with_context(|| released.version.clone())?;
+    }
+    Ok(())
+}
+
 fn check_data(released: &Released) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let responses = released.responses()?;
@@ -153,16 +164,13 @@ fn check_data(released: &Released) -> Result<()> {
 
 #[test]
 fn the_data_of_a_released_version_gives_the_same_answers() -> Result<()> {
-    released::all_with_data()
-        .iter()
-        .try_for_each(|released| check_data(released).with_context(|| released.version.clone()))
+    released::recorded().iter().try_for_each(|released| check_data(released).with_context(|| released.version.clone()))
 }
 
 #[test]
 fn released_parquet_blocks_open_and_a_released_backup_restores() -> Result<()> {
-    let versions = released::all_with_data();
     let mut checked = 0;
-    for released in &versions {
+    for released in &released::recorded() {
         let folder = tempfile::tempdir()?;
         let Some(history) = released.unpack_further("history", folder.path())? else { continue };
         let config = std::fs::read_to_string(folder.path().join("prometheus.yml"))?;
@@ -180,7 +188,7 @@ fn released_parquet_blocks_open_and_a_released_backup_restores() -> Result<()> {
         wait::until_ok("the backup is restored", PATIENCE, || check_responses(&mut restored, &history.responses))?;
         checked += history.responses.len();
     }
-    ensure!(versions.is_empty() || checked > 0, "no released version has Parquet blocks and a backup");
+    ensure!(checked > 0, "no released version has Parquet blocks and a backup");
     Ok(())
 }
 
@@ -188,9 +196,8 @@ fn released_parquet_blocks_open_and_a_released_backup_restores() -> Result<()> {
 /// undoes the rewrite, so that only the stored deletion keeps the series out of the results.
 #[test]
 fn series_that_a_released_version_deleted_stay_deleted() -> Result<()> {
-    let versions = released::all_with_data();
     let mut deletions = 0;
-    for released in &versions {
+    for released in &released::recorded() {
         let folder = tempfile::tempdir()?;
         let setup = setup_on_data(released, folder.path())?;
         let blocks = blocks(&setup.data().join("bucket"))?;
@@ -206,8 +213,48 @@ fn series_that_a_released_version_deleted_stay_deleted() -> Result<()> {
         server.stop()?;
         deletions += 1;
     }
-    ensure!(versions.is_empty() || deletions > 0, "the data of no released version has a deletion");
+    ensure!(deletions > 0, "the data of no released version has a deletion");
     Ok(())
+}
+
+fn check_cluster_directories(released: &Released) -> Result<()> {
+    const GROUP: &str = "/config/v1/rules/shop/kept";
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
+    let has_rules_api = released.stored_rules()?.is_some();
+    if has_rules_api {
+        cluster.flag("ruler-1", "--web.enable-rules-api".to_owned());
+    }
+    for name in cluster.names() {
+        cluster.run_by(&name, released.binary()?);
+    }
+    cluster.start_all_unsettled()?;
+    let orders = |when| [Series::new("orders", &[("when", when)]).with_sample(now_ms(), 1.0)];
+    cluster.write("querier-1", &orders("before"))?;
+    if has_rules_api {
+        let group = b"name: kept\nrules: [{alert: Never, expr: vector(0) > 1}]\n";
+        wait::until_ok("the rule group is stored", PATIENCE, || {
+            let mut client = Client::new(cluster.http("ruler-1"), REQUEST_TIMEOUT);
+            client.request("POST", "/config/v1/rules/shop", &[], group)?.success("store a rule group")
+        })?;
+    }
+    cluster.names().iter().try_for_each(|name| cluster.kill(name))?;
+
+    for name in cluster.names() {
+        cluster.run_by(&name, binary()?);
+    }
+    cluster.start_all_unsettled()?;
+    cluster.write("querier-1", &orders("after"))?;
+    cluster.until_number("querier-1", "count(last_over_time(orders[1h]))", 2.0)?;
+    if has_rules_api {
+        wait::until_ok("the rule group is kept", PATIENCE, || cluster.get("ruler-1", GROUP)?.success(GROUP))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_cluster_starts_on_the_directories_of_a_released_one() -> Result<()> {
+    released::all().iter().try_for_each(|one| check_cluster_directories(one).with_context(|| one.version.clone()))
 }
 
 /// The features that a binary knows, as a cluster of that binary lists them.
@@ -420,7 +467,7 @@ fn check_accepted(arguments: &[&str]) -> Result<()> {
 fn every_flag_of_a_released_version_is_accepted() -> Result<()> {
     ensure!(check_accepted(&["all", "--no-such-flag"]).is_err() && check_accepted(&["all", "--wal.sync=x"]).is_err());
     let mut seen = BTreeSet::new();
-    for released in released::all() {
+    for released in released::recorded() {
         let roles = read_help(&released.help()?).with_context(|| released.version.clone())?;
         ensure!(
             roles.iter().map(|role| role.flags.len()).sum::<usize>() > 50,

@@ -78,14 +78,13 @@ fn check_default_tenant(released: &Released) -> Result<()> {
 
 #[test]
 fn the_data_of_a_released_version_is_the_default_tenant() -> Result<()> {
-    released::all_with_data().iter().try_for_each(|one| check_default_tenant(one).with_context(|| one.version.clone()))
+    released::recorded().iter().try_for_each(|one| check_default_tenant(one).with_context(|| one.version.clone()))
 }
 
 #[test]
 fn each_tenant_of_a_released_version_gets_the_same_answers() -> Result<()> {
-    let versions = released::all_with_data();
     let mut checked = 0;
-    for released in &versions {
+    for released in &released::recorded() {
         let folder = tempfile::tempdir()?;
         let Some(data) = released.unpack_further("tenants", folder.path())? else { continue };
         let config = std::fs::read_to_string(folder.path().join("prometheus.yml"))?;
@@ -99,7 +98,7 @@ fn each_tenant_of_a_released_version_gets_the_same_answers() -> Result<()> {
         }
         checked += data.responses.len();
     }
-    ensure!(versions.is_empty() || checked > 0, "no released version has data of tenants");
+    ensure!(checked > 0, "no released version has data of tenants");
     Ok(())
 }
 
