@@ -9,25 +9,9 @@ pub(super) fn closest<'k>(name: &str, keys: &[&'k str]) -> Option<&'k str> {
         return None;
     }
     let name = name.to_ascii_lowercase().replace('-', "_");
-    let distances = keys.iter().map(|key| (distance(name.as_bytes(), key.to_ascii_lowercase().as_bytes()), *key));
+    let distances = keys.iter().map(|key| (strsim::osa_distance(&name, &key.to_ascii_lowercase()), *key));
     let (distance, key) = distances.min_by_key(|(distance, _)| *distance)?;
     (distance <= (name.len() / 4).min(3)).then_some(key)
-}
-
-/// The number of insertions, deletions, substitutions and swaps of neighbours ("optimal string alignment").
-fn distance(a: &[u8], b: &[u8]) -> usize {
-    let mut rows = vec![Vec::from_iter(0..=b.len())];
-    for i in 1..=a.len() {
-        let mut row = vec![i];
-        for j in 1..=b.len() {
-            let substituted = rows[i - 1][j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let is_swapped = i > 1 && j > 1 && (a[i - 1], a[i - 2]) == (b[j - 2], b[j - 1]);
-            let swapped = if is_swapped { rows[i - 2][j - 2] + 1 } else { usize::MAX };
-            row.push(substituted.min(swapped).min(rows[i - 1][j] + 1).min(row[j - 1] + 1));
-        }
-        rows.push(row);
-    }
-    rows[a.len()][b.len()]
 }
 
 #[cfg(test)]

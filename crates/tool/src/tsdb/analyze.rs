@@ -12,7 +12,7 @@ use storage::values;
 
 use super::{Stop, end, folder_of, names, open};
 use crate::console::{CommandOutcome, Console};
-use crate::progress::ProgressLine;
+use crate::progress;
 use crate::text::go_duration;
 
 /// Options of the command.
@@ -65,9 +65,9 @@ fn analyze(analysis: &BlockAnalysis, console: &mut Console<'_>) -> Result<(), St
     let found = block.postings(&matchers)?;
     // Statistics by label name, and by value.
     let mut labels: BTreeMap<String, (Share, BTreeMap<String, Share>)> = BTreeMap::new();
-    let mut progress = ProgressLine::new("reading series", found.len() as u64);
+    let progress = progress::line("reading series", found.len() as u64);
     for series in &found {
-        progress.step();
+        progress.inc(1);
         let (of_series, chunks) = block.series(*series)?;
         let covered = chunks.first().zip(chunks.last()).map_or(0, |(first, last)| last.maxt.0 - first.mint.0);
         let uncovered = duration.abs_diff(0).wrapping_sub(covered.abs_diff(0));
@@ -159,9 +159,9 @@ fn chunks(block: &Block, found: &[SeriesRef], out: &mut dyn Write) -> Result<(),
     let mut bytes = [Vec::new(), Vec::new()];
     let mut buckets = Vec::new();
     let mut total = 0;
-    let mut progress = ProgressLine::new("reading chunks", found.len() as u64);
+    let progress = progress::line("reading chunks", found.len() as u64);
     for series in found {
-        progress.step();
+        progress.inc(1);
         for chunk in block.read_series(*series)?.1 {
             let decoded = values::decode(chunk.encoding, &chunk.data).map_err(|e| Stop::Message(e.to_string()))?;
             let kind = usize::from(!chunk.encoding.has_floats());

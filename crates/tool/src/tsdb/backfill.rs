@@ -13,7 +13,7 @@ use super::create::{BySeries, range_ms, write};
 use super::{Stop, end, folder_of, reason, row, write_rows};
 use crate::console::{CommandOutcome, Console};
 use crate::files;
-use crate::progress::ProgressLine;
+use crate::progress;
 use crate::query::print::At;
 use crate::query::{HttpSender, matrix, seconds, shown, time_or};
 
@@ -88,8 +88,8 @@ impl OfflineBackfill {
                 continue;
             }
             let name = name();
-            let mut progress = ProgressLine::for_stdout("writing a block", series.len() as u64);
-            write(&folder, name, series, &mut progress)?;
+            let progress = progress::line_beside_stdout("writing a block", series.len() as u64);
+            write(&folder, name, series, &progress)?;
             if !self.quiet {
                 let folder = folder.join(name.to_string());
                 let row = row(&folder, super::open(&folder)?.meta(), self.human_readable);

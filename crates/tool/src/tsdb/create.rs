@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use block::{LocalDirectory, Origin, SymbolsBuilder, Writer, WriterLimits};
 use exposition::{Entry, ExpositionFormat, LabelsScratch, Parser};
+use indicatif::ProgressBar;
 use model::{DurationMs, Labels, LabelsBuilder, SampleValue, TimeRange, TimestampMs};
 use storage::Chunk;
 use storage::values;
@@ -15,7 +16,7 @@ use ulid::Ulid;
 
 use super::{Stop, end, folder_of, reason, row, write_rows};
 use crate::console::{CommandOutcome, Console};
-use crate::progress::ProgressLine;
+use crate::progress;
 
 /// Options of the command.
 #[derive(Clone, Debug)]
@@ -56,11 +57,11 @@ fn create(creation: &Creation, name: &mut dyn FnMut() -> Ulid, console: &mut Con
     fs::create_dir_all(&creation.output).map_err(|e| said("create output dir: mkdir", &creation.output, &e))?;
     let folder = folder_of(&creation.output);
     let mut with_header = true;
-    let mut progress =
-        ProgressLine::for_stdout("writing blocks", blocks.values().map(|series| series.len() as u64).sum());
+    let progress =
+        progress::line_beside_stdout("writing blocks", blocks.values().map(|series| series.len() as u64).sum());
     for series in blocks.into_values() {
         let name = name();
-        write(&folder, name, series, &mut progress)?;
+        write(&folder, name, series, &progress)?;
         if !creation.quiet {
             let folder = folder.join(name.to_string());
             let block = super::open(&folder)?;
@@ -99,9 +100,9 @@ fn read(text: &[u8], creation: &Creation) -> Result<BTreeMap<i64, BySeries>, Str
     let mut blocks: BTreeMap<i64, BySeries> = BTreeMap::new();
     let mut parser = Parser::new(ExpositionFormat::OpenMetrics, text);
     let mut scratch = LabelsScratch::new();
-    let mut progress = ProgressLine::new("reading samples", text.iter().filter(|b| **b == b'\n').count() as u64);
+    let progress = progress::line("reading samples", text.iter().filter(|b| **b == b'\n').count() as u64);
     while let Some(entry) = parser.next().map_err(|e| next(format!("next: {e} (line {})", e.line)))? {
-        progress.step();
+        progress.inc(1);
         let Entry::Series(series) = entry else { continue };
         let Some(at) = series.sample.timestamp else {
             return Err(next("expected timestamp for series got none".to_owned()));
@@ -126,7 +127,7 @@ fn with_labels(labels: Labels, more: &[(String, String)]) -> Labels {
     builder.build()
 }
 
-pub(super) fn write(folder: &Path, name: Ulid, mut series: BySeries, progress: &mut ProgressLine) -> Result<(), Stop> {
+pub(super) fn write(folder: &Path, name: Ulid, mut series: BySeries, progress: &ProgressBar) -> Result<(), Stop> {
     let mut symbols = SymbolsBuilder::new();
     let mut first = i64::MAX;
     let mut last = i64::MIN;
@@ -152,7 +153,7 @@ pub(super) fn write(folder: &Path, name: Ulid, mut series: BySeries, progress: &
             })
             .collect();
         writer.add_series(&labels, &chunks)?;
-        progress.step();
+        progress.inc(1);
     }
     writer.finish(Origin::default())?;
     Ok(())

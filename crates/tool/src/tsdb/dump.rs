@@ -11,7 +11,7 @@ use storage::values;
 
 use super::{Stop, end, open_all};
 use crate::console::{CommandOutcome, Console};
-use crate::progress::ProgressLine;
+use crate::progress;
 use crate::text::json_labels;
 
 /// The output format.
@@ -91,7 +91,7 @@ fn print(dump: &Dump, console: &mut Console<'_>) -> Result<(), Stop> {
         }
     }
     let series_count: usize = sources.iter().map(|source| source.series.len()).sum();
-    let mut progress = ProgressLine::for_stdout("printing series", series_count as u64);
+    let progress = progress::line_beside_stdout("printing series", series_count as u64);
     while let Some(labels) =
         sources.iter().filter_map(|source| source.next.as_ref()).map(|(labels, _)| labels).min().cloned()
     {
@@ -106,7 +106,7 @@ fn print(dump: &Dump, console: &mut Console<'_>) -> Result<(), Stop> {
                 }
             }
             source.advance()?;
-            progress.step();
+            progress.inc(1);
         }
         samples.retain(|(at, _)| (dump.min_time..=dump.max_time).contains(at));
         write_series(&labels, joined(samples), dump.form, console)?;

@@ -442,7 +442,7 @@ fn similar(word: &str, names: &[String]) -> Vec<String> {
         let edits = match is_part {
             true => length_difference.min(2),
             false if length_difference > edits_max => return None,
-            false => edit_distance(lower.as_bytes(), name.as_bytes()),
+            false => strsim::levenshtein(&lower, &name),
         };
         (edits <= edits_max && edits < lower.len()).then_some((edits, length_difference))
     };
@@ -450,17 +450,4 @@ fn similar(word: &str, names: &[String]) -> Vec<String> {
     let mut near: Vec<_> = names.filter_map(|name| Some((distance(name)?, name))).collect();
     near.sort_unstable();
     near.into_iter().take(FIXES_MAX).map(|(_, name)| name.clone()).collect()
-}
-
-/// Levenshtein's distance, row by row.
-fn edit_distance(a: &[u8], b: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, of_a) in a.iter().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, of_b) in b.iter().enumerate() {
-            let least = (diagonal + usize::from(of_a != of_b)).min(row[j] + 1).min(row[j + 1] + 1);
-            diagonal = std::mem::replace(&mut row[j + 1], least);
-        }
-    }
-    row[b.len()]
 }
