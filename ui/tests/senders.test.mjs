@@ -40,7 +40,7 @@ function fleet() {
   return { siteLabels: ['cluster', 'region'], sites, connections };
 }
 
-function rulesWithKeptAlert() {
+function rulesWithHeldAlert() {
   const [group] = manyRules().groups;
   group.rules[3].alerts[0].heldBecause = HELD;
   return { groups: [group] };
@@ -49,7 +49,7 @@ function rulesWithKeptAlert() {
 async function start() {
   const server = await startStubServer({
     'status/senders': fleet,
-    rules: rulesWithKeptAlert,
+    rules: rulesWithHeldAlert,
     query: () => ({ resultType: 'vector', result: [{ metric: {}, value: [0, '7'] }] }),
     targets: () => ({ activeTargets: [{ health: 'down' }] }),
   });
@@ -98,7 +98,7 @@ check('a kept alert says why, and the badge of Targets leaves out the targets of
   await page.goto(`${url}alerts`);
   assert.equal(await page.locator('a[href=targets] .badge').textContent(), '1 down');
   await page.getByText('checkoutSlow3', { exact: true }).click();
-  await rows(page, 'Alerts').getByText('Kept').click();
+  await rows(page, 'Alerts').getByText('Held', { exact: true }).click();
   await see(page, HELD);
   await look(page, 'kept-alert');
   await page.setViewportSize({ width: 768, height: 860 });

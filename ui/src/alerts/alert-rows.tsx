@@ -75,7 +75,7 @@ const STATE: Column<Alert> = {
   width: '84px',
   cell: ({ state, heldBecause }) =>
     state === 'firing' ? (
-      <State tone="bad">{heldBecause ? 'Kept' : 'Firing'}</State>
+      <State tone="bad">{heldBecause ? 'Held' : 'Firing'}</State>
     ) : (
       <State tone="wait">Pending</State>
     ),
