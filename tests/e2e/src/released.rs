@@ -44,6 +44,8 @@ const LIST: &str = include_str!("../../released.txt");
 
 /// All released versions, oldest first, for tests of their recorded data.
 pub fn recorded() -> Vec<Released> {
+    // The data has real timestamps.
+    harness::use_real_clock();
     listed().map(|(name, commit)| Released { version: name.to_owned(), commit }).collect()
 }
 

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::fake_server::{self, Page};
 use e2e::narthex::binary;
-use e2e::released::{self, RecordedResponse, Released};
+use e2e::released::{self, RecordedResponse};
 use e2e::write::{self, Series};
 use e2e::{api, process, wait};
 use harness::{Client, now_ms};

@@ -224,6 +224,7 @@ fn check_cluster_directories(released: &Released) -> Result<()> {
     let has_rules_api = released.stored_rules()?.is_some();
     if has_rules_api {
         cluster.flag("ruler-1", "--web.enable-rules-api".to_owned());
+        cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));
     }
     for name in cluster.names() {
         cluster.run_by(&name, released.binary()?);
