@@ -130,7 +130,7 @@ impl CoveredTarget {
         if is_in_time { CatchUp::ScrapeLastTick } else { CatchUp::WaitForNextTick }
     }
 
-    /// Records that covering has missed a scrape, which makes rulers treat the failure as an outage.
+    /// Records that covering has missed a scrape.
     pub fn record_missed_scrape(&self, cause: &str) {
         for silence in &self.skipped {
             silence.record_missed_scrape(cause);

@@ -118,9 +118,9 @@ impl Covering {
     }
 
     /// Ends the last report of [`Covering::run`], so that no rule waits for a scraper that has exited.
-    pub async fn report_exit(&self, loses_buffer: bool) {
+    pub async fn report_exit(&self) {
         let CoveringInputs { me, map, transport, .. } = &self.0.inputs;
-        let report = self.0.unwritten.last_report(loses_buffer);
+        let report = self.0.unwritten.last_report();
         let rulers = rulers_of(&map.map().borrow());
         let sent = rulers.iter().map(|ruler| transport.report_unwritten(ruler, me, report.clone()));
         // Cancel-safe because a report is complete or lost.

@@ -210,9 +210,12 @@ impl Peers {
         complete.map(|silence| (silence.peer.clone(), silence.last.at)).collect()
     }
 
-    /// Whether scrapes of a peer are still missed, although a Raft leader would have reassigned its targets by now.
+    /// Whether a peer is still not covered, although a Raft leader would have reassigned its targets by now.
     pub(crate) fn has_uncovered_peer(&self, now: Instant) -> bool {
-        self.silent().any(|silent| now >= silent.since + REASSIGNED_WITHIN && !silent.silence.is_covered_completely())
+        let mut with_jobs = self.silent().filter(|silent| !silent.silence.last.jobs.is_empty());
+        with_jobs.any(|silent| {
+            now >= silent.since + REASSIGNED_WITHIN && !(silent.is_covering && silent.silence.is_applied())
+        })
     }
 
     pub(crate) fn problems(&self, now: Instant) -> Vec<Problem> {

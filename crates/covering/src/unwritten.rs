@@ -170,12 +170,9 @@ impl UnwrittenScrapes {
         }
     }
 
-    /// The report of a scraper that exits. If `loses_buffer`, its unwritten scrapes count as dropped.
-    pub(crate) fn last_report(&self, loses_buffer: bool) -> UnwrittenReport {
-        let mut report = UnwrittenReport { has_uncovered_peer: false, ..self.next_report() };
-        let unwritten = std::mem::take(&mut report.oldest);
-        report.dropping_tenants.extend(unwritten.into_keys().filter(|_| loses_buffer));
-        report
+    /// The report of a scraper that exits. A write that has timed out may be stored, so nothing counts as dropped.
+    pub(crate) fn last_report(&self) -> UnwrittenReport {
+        UnwrittenReport { oldest: BTreeMap::new(), has_uncovered_peer: false, ..self.next_report() }
     }
 
     fn next_report(&self) -> UnwrittenReport {

@@ -312,9 +312,10 @@ impl ClusterGroups {
             let mut deletions = states.deletions(definition);
             deletions.retain(|change| change.rule != GRID_KEY);
             let grid = EvaluationGrid::from_committed(group);
-            // No majority has evaluated the group, and all-in-one nodes store no scrapes without one.
             let due = TimeNs(evaluated_at) + definition.interval + runner.shared.evaluation_lag(definition);
-            let was_unscraped = is_equal_node && connected_at.is_past(due, FAILOVER_MAX);
+            let due_at = OwnershipTerm::last_wait(&states).map_or(due, |waited_at| waited_at.max(due));
+            // No majority has evaluated the group, and all-in-one nodes store no scrapes without one.
+            let was_unscraped = is_equal_node && connected_at.is_past(due_at, FAILOVER_MAX);
             let term = OwnershipTerm {
                 tenant: definition.tenant.clone(),
                 group: id,
@@ -322,6 +323,7 @@ impl ClusterGroups {
                 commits,
                 evaluated_at,
                 takes_over: true,
+                due_at,
                 was_unscraped,
                 uncommitted: deletions,
                 grid,

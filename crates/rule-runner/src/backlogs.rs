@@ -159,6 +159,13 @@ impl Backlogs {
         !is_drained && !now.is_past(resumed_at, SENDER_WAIT_MAX)
     }
 
+    /// Whether senders have lost their receivers, and no load balancer has moved them. That can last for long.
+    pub(crate) fn has_stranded_senders(&self, tenant: &TenantId, now: TimeNs) -> bool {
+        self.outages.get(tenant).is_some_and(|outage| {
+            outage.down_at.is_none() && outage.lags.is_none() && now.is_past(outage.began_at, USUAL_LAG)
+        })
+    }
+
     /// Records that Narthex accepted no writes from `since` until `now`.
     pub(crate) fn record_stop(&mut self, tenant: &TenantId, since: TimeNs, now: TimeNs) {
         let outage = self.begin(tenant, now);
@@ -470,6 +477,12 @@ mod tests {
             backlogs.for_tenant(&TenantId::anonymous()).is_some() && !is_just_lost || now.to_secs() == 300
         };
         assert_eq!(first_second(|_| (), |s| [flapping(s), writing(0, 1)], has_outage), 300);
+    }
+
+    #[test]
+    fn senders_are_stranded_ten_seconds_after_the_loss_of_their_receiver() {
+        let is_stranded = |backlogs: &Backlogs, now| backlogs.has_stranded_senders(&TenantId::anonymous(), now);
+        assert_eq!(first_second(|_| (), |_| [Err(ReceiverFetchError::Down), unused()], is_stranded), 11);
     }
 
     #[test]

@@ -27,8 +27,7 @@ use crate::runner::RunnerShared;
 
 /// No alert is held for longer, from the first evaluation without its element.
 const HOLD_MAX: DurationMs = DurationMs::hours(1);
-const SETTLING: &str =
-    "Samples may be missing in the first two evaluations after a restart, or after a grant has returned.";
+const SETTLING: &str = "Samples may be missing in the first two evaluations after the rule was interrupted.";
 
 /// What the evaluation of one rule knows about missing samples.
 #[derive(Debug)]

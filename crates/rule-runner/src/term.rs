@@ -1,8 +1,10 @@
 //! A ruler's ownership of a group, and the commits that confirm it.
 
+use std::collections::BTreeMap;
+
 use cluster::{RuleGroupId, RuleGroupRecord};
-use model::TenantId;
-use rules::{AlertChange, TimeNs};
+use model::{Labels, TenantId};
+use rules::{Alert, AlertChange, AlertState, AlertStates, RuleKey, TimeNs};
 
 use crate::commits::{CommitOutcome, Commits, EvaluationCommit};
 use crate::grid::EvaluationGrid;
@@ -10,6 +12,9 @@ use crate::grid::EvaluationGrid;
 /// Another ruler evaluates the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Superseded;
+
+/// The time of a wait is stored as an alert of a rule that no group has. The next owner deletes it.
+const WAIT_KEY: RuleKey = RuleKey(u128::from_le_bytes(*b"evaluation waits"));
 
 /// This ruler's ownership of a group, which lasts until the cluster assigns the group to another ruler.
 pub(crate) struct OwnershipTerm {
@@ -21,6 +26,8 @@ pub(crate) struct OwnershipTerm {
     pub(crate) evaluated_at: i64,
     /// Whether another process or term has done that evaluation.
     pub(crate) takes_over: bool,
+    /// When the next evaluation was due, or the previous owner last waited for its samples.
+    pub(crate) due_at: TimeNs,
     /// Whether nothing was scraped since then. The missed evaluations are then not made up: they would find healthy targets
     /// absent.
     pub(crate) was_unscraped: bool,
@@ -42,6 +49,18 @@ impl OwnershipTerm {
             self.evaluated_at = start.0;
         }
         self.send(self.evaluated_at, Vec::new()).await
+    }
+
+    /// Commits that the next evaluation still waits. So a next owner does not conclude that no ruler was running.
+    pub(crate) async fn commit_wait(&mut self, now: TimeNs) -> CommitOutcome {
+        let alert = Alert { state: AlertState::Inactive, ..Alert::new(Labels::empty(), BTreeMap::new(), 0.0, now) };
+        self.uncommitted.push(AlertChange { rule: WAIT_KEY, labels: Labels::empty(), alert: Some(alert) });
+        self.commit(None).await
+    }
+
+    /// What [`OwnershipTerm::commit_wait`] has committed last.
+    pub(crate) fn last_wait(states: &AlertStates) -> Option<TimeNs> {
+        Some(states.for_rule(WAIT_KEY)?.values().next()?.active_at)
     }
 
     /// Commits the evaluation at `at`. With `None`, only its changes are committed, and the next owner repeats it.

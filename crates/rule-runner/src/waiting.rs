@@ -260,14 +260,18 @@ impl EvaluationWait {
 
     fn awaits_senders(&self, tenant: &TenantId, has_just_recovered: bool) -> bool {
         let Some(sites) = self.shared.sites.get().filter(|_| self.shared.settings.holds_alerts) else { return false };
-        let backlog = {
+        let (backlog, are_stranded) = {
             let backlogs = self.shared.backlogs.lock();
             if !backlogs.delays(tenant, self.query_time.into(), has_just_recovered, self.shared.now()) {
                 return false;
             }
-            backlogs.for_tenant(tenant)
+            (backlogs.for_tenant(tenant), backlogs.has_stranded_senders(tenant, self.shared.now()))
         };
         let survey = sites.last_survey(tenant);
+        // The failure of a node must not delay alerts over scraped samples.
+        if are_stranded && survey.has_own_targets() {
+            return false;
+        }
         let has_senders =
             backlog == Some(SenderBacklog::Expected) || sites.has_pushed(tenant) && !survey.has_only_own_targets();
         let mut selectors =

@@ -94,6 +94,10 @@ impl SiteSurvey {
         }
     }
 
+    pub fn has_own_targets(&self) -> bool {
+        !self.own.is_empty()
+    }
+
     /// Whether Narthex scrapes targets for the tenant, and no site has sent anything lately.
     pub fn has_only_own_targets(&self) -> bool {
         !self.own.is_empty() && self.sites.is_empty()

@@ -56,10 +56,6 @@ const ERROR_BODY_BYTES_MAX: usize = 4 << 10;
 /// Minimum time for a write, however long the scrape took.
 const WRITE_TIME_MIN: Duration = Duration::from_millis(500);
 
-/// A covered scrape that is not written this long after its response counts as missed. Rulers request the verdict about
-/// then, and rules have run without it.
-const COVERED_STORE_TIME_MAX: Duration = Duration::from_secs(5);
-
 /// A problem about mixed series is listed for two intervals, and at least this long.
 const MIXED_LISTED_MIN: DurationMs = DurationMs::mins(1);
 
@@ -311,15 +307,8 @@ impl ScrapeLoop {
         {
             *expected_bytes = response.bytes.len();
         }
-        let Some(covered) = self.covered.lock().clone() else {
-            return self.store(at, started, fetched, Priority::Own).await;
-        };
-        let mut store = std::pin::pin!(self.store(at, started, fetched, Priority::Covered));
-        // Cancel-safe because `store` is awaited again below.
-        if tokio::time::timeout(COVERED_STORE_TIME_MAX, &mut store).await.is_err() {
-            covered.record_missed_scrape("a scrape was not written in time");
-            store.await;
-        }
+        let priority = if self.covered.lock().is_some() { Priority::Covered } else { Priority::Own };
+        self.store(at, started, fetched, priority).await;
     }
 
     /// Reads a response and writes its samples.

@@ -310,7 +310,7 @@ impl Scraper {
             warn!(buffered, "some scrapes were not written within the stop timeout");
         }
         if let Some(covering) = &self.shared.covering {
-            covering.report_exit(!self.shared.buffer.is_empty()).await;
+            covering.report_exit().await;
         }
         self.shutdown.send_replace(true);
     }

@@ -1,6 +1,9 @@
 //! Sites that fall silent, or were away for long. The layout *centre* of `chaos` has real servers.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
+use e2e::alertmanager::Alertmanager;
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::narthex::{Setup, binary};
 use e2e::write::{self, Series};
@@ -11,7 +14,7 @@ use harness::now_ms;
 fn a_silent_site_is_named_and_its_alert_ends_only_on_its_word() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let rules = folder.path().join("rules.yml");
-    std::fs::write(&rules, "groups: [{name: g, interval: 500ms, rules: [{alert: A, expr: m == 1}]}]")?;
+    std::fs::write(&rules, "groups: [{name: g, interval: 500ms, rules: [{alert: A, expr: m == 1, for: 1ms}]}]")?;
     let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.config = format!("rule_files: [{rules:?}]");
     cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));
@@ -59,5 +62,39 @@ fn the_printed_import_fills_the_gap_of_a_site_that_was_away_for_longer_than_the_
     let output = process::command(&binary()?).args(printed.split(' ').skip(1)).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     ensure!(centre.number("count_over_time(m[6h])", end_ms)? == 300.0);
+    Ok(())
+}
+
+#[test]
+fn alerts_stay_held_when_their_groups_return_to_the_only_node_that_their_sender_knows() -> Result<()> {
+    const ALERTS: usize = 12;
+    let folder = tempfile::tempdir()?;
+    let rules = folder.path().join("rules.yml");
+    let group =
+        |n| format!("{{name: g{n}, interval: 1s, rules: [{{alert: A{n}, expr: 'count_over_time(m[10s])'}}]}}, ");
+    std::fs::write(&rules, format!("groups: [{}]", String::from_iter((0..ALERTS).map(group))))?;
+    let (alertmanager, address) = Alertmanager::start()?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
+    cluster.config = format!(
+        "rule_files: [{rules:?}]\nalerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}\n"
+    );
+    cluster.start_all()?;
+    wait::until_ok("the alerts fire, and the rulers know the sender", PATIENCE, || {
+        cluster.write("all-1", &[Series::new("m", &[]).with_sample(now_ms(), 1.0)])?;
+        let has_old_sample = cluster.query("all-2", "m offset 5s")?.result.series().len() == 1;
+        ensure!(has_old_sample && alertmanager.alerts().len() == ALERTS);
+        Ok(())
+    })?;
+    cluster.kill("all-1")?;
+    wait::until_ok("all alerts are held", PATIENCE, || {
+        let alerts = cluster.text("all-2", "/api/v1/alerts")?;
+        ensure!(alerts.matches("senders may still have a backlog").count() == ALERTS, "{alerts}");
+        Ok(())
+    })?;
+    cluster.start_all()?;
+    // A ruler without the hold resolves the alerts at its first evaluation.
+    std::thread::sleep(Duration::from_secs(10));
+    ensure!(alertmanager.resolved().is_empty(), "{:?}", alertmanager.resolved());
+    ensure!(!cluster.log("all-1").contains("Narthex was not running"), "{}", cluster.log("all-1"));
     Ok(())
 }

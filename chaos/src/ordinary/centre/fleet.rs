@@ -58,11 +58,12 @@ pub(super) fn site_of(server: &str) -> &str {
 impl Fleet {
     /// Starts no Prometheus.
     pub(super) fn new(folder: &Path, recorder: &Recorder) -> Result<Fleet> {
+        let held = json!({"narthex_hold": "true"});
         let rules = json!([
-            {"alert": "Errors", "expr": "rate(errors_total[10s]) > 0"},
-            {"alert": "Fault", "expr": "fault == 1"},
-            {"alert": "LongErrors", "expr": "rate(long_errors_total[2m]) > 0"},
-            {"alert": "LongFault", "expr": "long_fault == 1"},
+            {"alert": "Errors", "expr": "rate(errors_total[10s]) > 0", "annotations": held},
+            {"alert": "Fault", "expr": "fault == 1", "annotations": held},
+            {"alert": "LongErrors", "expr": "rate(long_errors_total[2m]) > 0", "annotations": held},
+            {"alert": "LongFault", "expr": "long_fault == 1", "annotations": held},
             // At the centre, these two have no site label.
             {"alert": "Total", "expr": "sum(rate(errors_total[10s])) > 0"},
             {"alert": "Gone", "expr": "absent_over_time(errors_total[20s])"},

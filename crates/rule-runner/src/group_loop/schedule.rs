@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use model::DurationMs;
 use rules::{EvaluationSlot, GroupStatus, TimeNs};
+use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::{CONFIRM_AFTER, Evaluation, FAILOVER_MAX, GroupLoop, LoopEnd, MISSED_ALERTS_MAX, Scope};
@@ -32,6 +33,9 @@ const DELAY_MAX: DurationMs = DurationMs::mins(3);
 
 const _: () = assert!(waiting::WAIT_MAX.as_millis() < DELAY_MAX.0 as u128);
 
+/// Rule groups return to a restarted node within this time.
+const JUST_STARTED: DurationMs = DurationMs::mins(1);
+
 /// A process that wakes up later than this was suspended.
 const OVERSLEEP_MAX: DurationMs = DurationMs::secs(10);
 
@@ -44,6 +48,7 @@ impl GroupLoop {
         let mut slot = schedule.first(self.schedule_now());
         if let Some(last) = self.term.as_ref().and_then(OwnershipTerm::last_of_previous_owner) {
             self.suspect_stop_since(last);
+            self.suspect_backlog();
             if !self.was_unscraped() {
                 let last = self.catch_up(last).await?;
                 slot = self.next_slot(last, self.on_time(last));
@@ -200,7 +205,7 @@ impl GroupLoop {
     }
 
     /// Begins an evaluation, and waits for the samples that it reads. That time does not count in the group's pace.
-    async fn wait_for_input(&mut self, slot: EvaluationSlot, scope: Scope) -> Result<Evaluation, Stopped> {
+    async fn wait_for_input(&mut self, slot: EvaluationSlot, scope: Scope) -> Result<Evaluation, LoopEnd> {
         let definition = Arc::clone(self.group.definition());
         let retries = match (&self.term, self.has_given_up) {
             (None, _) => Retries::Useless,
@@ -215,8 +220,21 @@ impl GroupLoop {
             retries,
             self.stop.clone(),
         );
-        wait.wait_for_samples().await?;
-        self.recorders.wait(&wait, slot.at).await?;
+        {
+            let mut waits = std::pin::pin!(async {
+                wait.wait_for_samples().await?;
+                self.recorders.wait(&wait, slot.at).await
+            });
+            // Cancel-safe because `waits` is polled again.
+            while timeout(CONFIRM_AFTER.to_std(), &mut waits).await.ok().transpose()?.is_none() {
+                let has_leader = self.shared.control_plane.get().is_some_and(|view| view.has_leader_contact());
+                if let Some(term) = self.term.as_mut().filter(|_| has_leader)
+                    && term.commit_wait(self.shared.now()).await == CommitOutcome::Superseded
+                {
+                    return Err(Superseded.into());
+                }
+            }
+        }
         self.add_delay(wait.began_at);
         self.metrics.iterations.inc_by(slot.missed + 1);
         self.metrics.missed.inc_by(slot.missed);
@@ -235,9 +253,21 @@ impl GroupLoop {
     /// Records a stop if the evaluation after `last` was long overdue when this process started. Then all rulers were
     /// down, and in a power failure the other nodes, too.
     fn suspect_stop_since(&self, last: TimeNs) {
-        let due = last + self.group.definition().interval + self.evaluation_lag();
-        if self.was_unscraped() || self.shared.started_at.is_past(due, FAILOVER_MAX) {
+        let is_overdue = |term: &OwnershipTerm| self.shared.started_at.is_past(term.due_at, FAILOVER_MAX);
+        if self.was_unscraped() || self.term.as_ref().is_some_and(is_overdue) {
             self.record_stop(last);
+        }
+    }
+
+    /// A process that has just started has not seen receivers fail. If alerts were held before, it may be the receiver
+    /// for which their senders have waited.
+    fn suspect_backlog(&self) {
+        let started_at = self.shared.started_at;
+        let held_since = self.group.firing_alerts().filter_map(|alert| alert.keep_firing_since).min();
+        if let Some(since) = held_since.filter(|since| *since < started_at)
+            && !self.shared.now().is_past(started_at, JUST_STARTED)
+        {
+            self.shared.record_stop(self.group.definition(), since);
         }
     }
 

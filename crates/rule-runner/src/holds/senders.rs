@@ -124,7 +124,10 @@ impl SenderHolds {
         if sites.is_empty() || self.window.is_none() {
             // Any site may have the samples of an alert that belongs to none.
             let mut origins = if sites.is_empty() { Vec::from_iter(self.survey.sites()) } else { sites }.into_iter();
-            let may_fail_over = origins.any(|site| self.may_be_taking_over(site, missed_at));
+            // Without `up`, nothing shows that the owner of a pair keeps up.
+            let is_unknown = self.survey.sites().is_empty() && !self.survey.has_only_own_targets();
+            let may_fail_over = is_unknown && self.is_in_failover(missed_at, self.at)
+                || origins.any(|site| self.may_be_taking_over(site, missed_at));
             return self.has_backlog.then_some(BACKLOG).or(may_fail_over.then_some(FAILOVER)).map(Cause::Other);
         }
         sites.retain(|site| !site.is_stale);
@@ -166,12 +169,15 @@ impl SenderHolds {
     /// Whether a standby may be taking over the site. It delivers in steps, so the site may never be overdue. No node
     /// knows of a failover before its timeout. A site that stays behind for longer has no standby.
     fn may_be_taking_over(&self, site: &Site, missed_at: TimeNs) -> bool {
-        let Some(timeout) = self.failover_timeout.filter(|_| !site.is_stale) else { return false };
-        let is_in_failover = |since: TimeNs, at: TimeNs| !at.is_past(since + timeout, timeout.max(FAILOVER_EXTRA_MIN));
         let behind_since = TimeNs::from(site.newest + site.interval + DurationMs(site.interval.0 / 2));
-        self.query_time() > behind_since
-            && is_in_failover(behind_since, self.query_time())
-            && is_in_failover(missed_at, self.at)
+        !site.is_stale
+            && self.query_time() > behind_since
+            && self.is_in_failover(behind_since, self.query_time())
+            && self.is_in_failover(missed_at, self.at)
+    }
+
+    fn is_in_failover(&self, since: TimeNs, at: TimeNs) -> bool {
+        self.failover_timeout.is_some_and(|timeout| !at.is_past(since + timeout, timeout.max(FAILOVER_EXTRA_MIN)))
     }
 
     fn has_gap_settled(&self, site: &Site, missed: TimestampMs) -> bool {

@@ -204,16 +204,6 @@ async fn a_gap_holds_an_alert_that_its_query_offset_has_activated_later() {
     assert_eq!(scenario.simulated.sent.lock().unwrap().len(), 1);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_scraper_that_exits_with_a_buffer_opens_a_gap() {
-    let scenario = Scenario::start("count_over_time(m[20s])", "5s", ENDS_AT).await;
-    let _unwritten = scenario.scraper.unwritten().add(&TenantId::anonymous(), scenario.simulated.now().to_ms());
-    scenario.scraper.stop();
-    seconds(5).await;
-    scenario.scraper.report_exit(true).await;
-    scenario.check("exited", after_gap(5)).await;
-}
-
 struct OutdatedMap(watch::Receiver<Arc<ClusterMap>>);
 
 impl membership::MapSource for OutdatedMap {
@@ -228,9 +218,10 @@ impl membership::MapSource for OutdatedMap {
 
 #[tokio::test(start_paused = true)]
 async fn scrapers_that_nobody_covers_open_a_gap_only_without_a_leader() {
-    for (has_leader, is_held) in [(true, false), (false, true)] {
+    for (has_leader, has_jobs, is_held) in [(true, true, false), (false, true, true), (false, false, false)] {
         let scenario = Scenario::start("count_over_time(m[40s])", "5s", ENDS_AT).await;
         let simulated = &scenario.simulated;
+        scenario.scraper.set_jobs(Arc::new(has_jobs.then_some(1).into_iter().collect()));
         simulated.join("watcher", Role::Scraper);
         let me = replica("watcher").node;
         // It runs no scrape loops, so it covers nothing.

@@ -84,7 +84,7 @@ async fn no_rule_waits_for_a_scraper_that_has_exited() {
     simulated.set_state("scraper", NodeState::Left);
     scraper.stop();
     seconds(2).await;
-    scraper.report_exit(false).await;
+    scraper.report_exit().await;
     seconds(5).await;
     assert!(lag(&simulated) <= 2);
 }
@@ -119,6 +119,21 @@ async fn a_report_ends_when_its_scraper_is_down_or_has_restarted() {
         seconds(5).await;
         assert!(lag(&simulated) <= 2, "restarts: {restarts}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_while_groups_wait_makes_up_their_evaluations() {
+    let (simulated, scraper, rulers) = start_all(ONE_RULE).await;
+    *simulated.has_equal_nodes.lock().unwrap() = true;
+    let unwritten = buffer(&simulated, &scraper);
+    seconds(45).await;
+    drop(rulers);
+    let _rulers = RULERS.map(|name| start(&simulated, name));
+    seconds(5).await;
+    drop(unwritten);
+    seconds(20).await;
+    let recorded = recorded(&simulated, "r");
+    assert!(lag(&simulated) <= 2 && recorded.windows(2).all(|pair| pair[1] - pair[0] == 2), "{recorded:?}");
 }
 
 #[tokio::test(start_paused = true)]
