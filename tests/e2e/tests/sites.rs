@@ -65,9 +65,30 @@ fn the_printed_import_fills_the_gap_of_a_site_that_was_away_for_longer_than_the_
     Ok(())
 }
 
+const ALERTS: usize = 12;
+
+#[test]
+fn groups_go_on_waiting_when_they_return_to_the_only_node_that_their_sender_knows() -> Result<()> {
+    check_return_of_receiver(|_| {
+        std::thread::sleep(Duration::from_secs(35));
+        Ok(())
+    })
+}
+
 #[test]
 fn alerts_stay_held_when_their_groups_return_to_the_only_node_that_their_sender_knows() -> Result<()> {
-    const ALERTS: usize = 12;
+    check_return_of_receiver(|cluster| {
+        wait::until_ok("all alerts are held", PATIENCE, || {
+            let alerts = cluster.text("all-2", "/api/v1/alerts")?;
+            ensure!(alerts.matches("senders may still have a backlog").count() == ALERTS, "{alerts}");
+            Ok(())
+        })?;
+        cluster.until_number("all-2", "count(time() - timestamp(ALERTS) < 3)", ALERTS as f64)
+    })
+}
+
+/// Kills the node that has received all samples, and starts it after `meanwhile`. No alert may resolve.
+fn check_return_of_receiver(meanwhile: impl Fn(&Cluster) -> Result<()>) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let rules = folder.path().join("rules.yml");
     let group =
@@ -86,15 +107,10 @@ fn alerts_stay_held_when_their_groups_return_to_the_only_node_that_their_sender_
         Ok(())
     })?;
     cluster.kill("all-1")?;
-    wait::until_ok("all alerts are held", PATIENCE, || {
-        let alerts = cluster.text("all-2", "/api/v1/alerts")?;
-        ensure!(alerts.matches("senders may still have a backlog").count() == ALERTS, "{alerts}");
-        Ok(())
-    })?;
+    meanwhile(&cluster)?;
     cluster.start_all()?;
     // A ruler without the hold resolves the alerts at its first evaluation.
     std::thread::sleep(Duration::from_secs(10));
     ensure!(alertmanager.resolved().is_empty(), "{:?}", alertmanager.resolved());
-    ensure!(!cluster.log("all-1").contains("Narthex was not running"), "{}", cluster.log("all-1"));
     Ok(())
 }

@@ -33,6 +33,10 @@ const DELAY_MAX: DurationMs = DurationMs::mins(3);
 
 const _: () = assert!(waiting::WAIT_MAX.as_millis() < DELAY_MAX.0 as u128);
 
+const WAIT_COMMIT_INTERVAL: DurationMs = DurationMs::secs(10);
+
+const _: () = assert!(WAIT_COMMIT_INTERVAL.0 < FAILOVER_MAX.0);
+
 /// Rule groups return to a restarted node within this time.
 const JUST_STARTED: DurationMs = DurationMs::mins(1);
 
@@ -48,7 +52,7 @@ impl GroupLoop {
         let mut slot = schedule.first(self.schedule_now());
         if let Some(last) = self.term.as_ref().and_then(OwnershipTerm::last_of_previous_owner) {
             self.suspect_stop_since(last);
-            self.suspect_backlog();
+            self.suspect_backlog(last);
             if !self.was_unscraped() {
                 let last = self.catch_up(last).await?;
                 slot = self.next_slot(last, self.on_time(last));
@@ -226,7 +230,7 @@ impl GroupLoop {
                 self.recorders.wait(&wait, slot.at).await
             });
             // Cancel-safe because `waits` is polled again.
-            while timeout(CONFIRM_AFTER.to_std(), &mut waits).await.ok().transpose()?.is_none() {
+            while timeout(WAIT_COMMIT_INTERVAL.to_std(), &mut waits).await.ok().transpose()?.is_none() {
                 let has_leader = self.shared.control_plane.get().is_some_and(|view| view.has_leader_contact());
                 if let Some(term) = self.term.as_mut().filter(|_| has_leader)
                     && term.commit_wait(self.shared.now()).await == CommitOutcome::Superseded
@@ -259,11 +263,14 @@ impl GroupLoop {
         }
     }
 
-    /// A process that has just started has not seen receivers fail. If alerts were held before, it may be the receiver
-    /// for which their senders have waited.
-    fn suspect_backlog(&self) {
+    /// A process that has just started has not seen receivers fail. If the previous owner has waited or held alerts,
+    /// it may be the receiver that senders lack.
+    fn suspect_backlog(&self, last: TimeNs) {
         let started_at = self.shared.started_at;
-        let held_since = self.group.firing_alerts().filter_map(|alert| alert.keep_firing_since).min();
+        let due = last + self.group.definition().interval + self.evaluation_lag();
+        let waited_since = self.term.as_ref().filter(|term| term.due_at > due).map(|_| last);
+        let held_since =
+            self.group.firing_alerts().filter_map(|alert| alert.keep_firing_since).chain(waited_since).min();
         if let Some(since) = held_since.filter(|since| *since < started_at)
             && !self.shared.now().is_past(started_at, JUST_STARTED)
         {
