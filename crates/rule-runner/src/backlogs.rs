@@ -284,8 +284,9 @@ impl SenderOutage {
         let Some((resumed_at, lags)) = self.resumed_at.zip(self.lags) else { return false };
         let has_waited = !resumed_at.is_past(self.missing_from + USUAL_LAG + USUAL_LAG, SENDER_WAIT_MAX)
             && !now.is_past(resumed_at, SENDER_WAIT_MAX);
-        // Not every tenant waits for stranded senders.
-        has_waited && self.down_at.is_some() && lags.is_drained(now)
+        // Not every tenant waits for stranded senders, so a long loss of receivers leaves holes in recorded series.
+        let was_stranded = self.down_at.is_none() && resumed_at.is_past(self.began_at, PROGRESS_TIMEOUT);
+        has_waited && !was_stranded && lags.is_drained(now)
     }
 
     fn has_ended(&self, now: TimeNs) -> bool {

@@ -229,8 +229,12 @@ impl GroupLoop {
                 wait.wait_for_samples().await?;
                 self.recorders.wait(&wait, slot.at).await
             });
+            // An evaluation that is late already, as after a takeover, commits its wait at once.
+            let mut commit_in = (slot.at + WAIT_COMMIT_INTERVAL).to_ms() - self.shared.now().to_ms();
+            commit_in = commit_in.clamp(DurationMs::ZERO, WAIT_COMMIT_INTERVAL);
             // Cancel-safe because `waits` is polled again.
-            while timeout(WAIT_COMMIT_INTERVAL.to_std(), &mut waits).await.ok().transpose()?.is_none() {
+            while timeout(commit_in.to_std(), &mut waits).await.ok().transpose()?.is_none() {
+                commit_in = WAIT_COMMIT_INTERVAL;
                 let has_leader = self.shared.control_plane.get().is_some_and(|view| view.has_leader_contact());
                 if let Some(term) = self.term.as_mut().filter(|_| has_leader)
                     && term.commit_wait(self.shared.now()).await == CommitOutcome::Superseded
