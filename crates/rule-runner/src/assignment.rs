@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::{
@@ -21,12 +22,13 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 use xxhash_rust::xxh3::Xxh3;
 
+use crate::backlogs::SENDER_WAIT_MAX;
 use crate::commits::{CommitOutcome, Commits, EvaluationCommit, Propose};
 use crate::grid::{EvaluationGrid, GRID_KEY};
 use crate::group_loop::{FAILOVER_MAX, MISSED_ALERTS_MAX};
 use crate::recorders::Recorders;
 use crate::runner::{AssignedGroup, GroupKey, Runner, key_of};
-use crate::term::OwnershipTerm;
+use crate::term::{ClusterStop, OwnershipTerm};
 
 /// How often the ruler checks whether it still follows the control plane, and whether its clock is right.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -314,8 +316,14 @@ impl ClusterGroups {
             let grid = EvaluationGrid::from_committed(group);
             let due = TimeNs(evaluated_at) + definition.interval + runner.shared.evaluation_lag(definition);
             let due_at = OwnershipTerm::last_wait(&states).map_or(due, |waited_at| waited_at.max(due));
-            // No majority has evaluated the group, and all-in-one nodes store no scrapes without one.
-            let was_unscraped = is_equal_node && connected_at.is_past(due_at, FAILOVER_MAX);
+            let has_jobs = runner.shared.has_scrape_jobs.load(Ordering::Relaxed);
+            let after_stop = if !is_equal_node {
+                runner.shared.started_at.is_past(due_at, FAILOVER_MAX).then_some(ClusterStop::OfRulers)
+            } else if connected_at.is_past(due_at, if has_jobs { FAILOVER_MAX } else { SENDER_WAIT_MAX }) {
+                Some(ClusterStop::OfAllRoles)
+            } else {
+                connected_at.is_past(due_at, FAILOVER_MAX).then_some(ClusterStop::Retried)
+            };
             let term = OwnershipTerm {
                 tenant: definition.tenant.clone(),
                 group: id,
@@ -324,7 +332,7 @@ impl ClusterGroups {
                 evaluated_at,
                 takes_over: true,
                 due_at,
-                was_unscraped,
+                after_stop,
                 uncommitted: deletions,
                 grid,
             };

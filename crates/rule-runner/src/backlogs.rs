@@ -23,7 +23,7 @@ const REJECTION_AGE_MAX: DurationMs = DurationMs::secs(6);
 /// If the cluster finds a receiver alive this long after it stopped responding, only the link to it is broken.
 const LINK_BROKEN_AFTER: DurationMs = DurationMs::secs(20);
 /// Evaluations wait this long for the first write, and then as long for the backlog.
-const SENDER_WAIT_MAX: DurationMs = DurationMs::mins(1);
+pub(crate) const SENDER_WAIT_MAX: DurationMs = DurationMs::mins(1);
 /// The loss of a node concerns the tenants that have written to it within this time.
 const RECENT: DurationMs = DurationMs::mins(2);
 const OUTAGE_MAX: DurationMs = DurationMs::mins(30);

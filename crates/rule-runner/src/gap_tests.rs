@@ -1,6 +1,6 @@
 //! No lasting failure of the storage ends an alert of a single process. Time is simulated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +21,8 @@ use crate::{Dependencies, Runner, RunnerSettings, SavedStates, Storage, StorageE
 enum QueryBehaviour {
     Element,
     Nothing,
+    /// Returns an element after this many seconds.
+    Slow(u64),
     /// Fails after this many seconds.
     Error(u64, StorageError),
 }
@@ -33,7 +35,7 @@ struct Outside {
     takes_writes: Mutex<bool>,
     /// When the Alertmanager ends each alert, by its name.
     ends: Mutex<BTreeMap<String, TimeNs>>,
-    last_query_at: Mutex<TimestampMs>,
+    queries: Mutex<BTreeSet<TimestampMs>>,
 }
 
 impl Outside {
@@ -75,10 +77,13 @@ impl Storage for Outside {
         at: TimestampMs,
         _: Option<DurationMs>,
     ) -> BoxFuture<'a, Result<Value, StorageError>> {
-        *self.last_query_at.lock() = at;
+        self.queries.lock().insert(at);
         match self.behaviours.lock().get(&**text).cloned().unwrap_or(QueryBehaviour::Element) {
             QueryBehaviour::Element => ready(Ok(Value::Scalar { at, value: 1.0 })).boxed(),
             QueryBehaviour::Nothing => ready(Ok(Value::Vector { at, samples: Vec::new() })).boxed(),
+            QueryBehaviour::Slow(seconds) => {
+                sleep(Duration::from_secs(seconds)).map(move |()| Ok(Value::Scalar { at, value: 1.0 })).boxed()
+            }
             QueryBehaviour::Error(seconds, error) => sleep(Duration::from_secs(seconds)).map(|()| Err(error)).boxed(),
         }
     }
@@ -103,7 +108,7 @@ async fn start(groups: &str) -> (Arc<Outside>, Runner, Process) {
         behaviours: Mutex::default(),
         takes_writes: Mutex::new(true),
         ends: Mutex::default(),
-        last_query_at: Mutex::default(),
+        queries: Mutex::default(),
     });
     let (runner, process) = start_runner(&outside, groups, SavedStates::default()).await;
     sleep(Duration::from_secs(60)).await;
@@ -187,8 +192,27 @@ async fn a_group_that_fails_slowly_does_not_fall_behind() {
     let (outside, _runner, _) = start(ONE_ALERT).await;
     outside.set_behaviour("x", QueryBehaviour::Error(40, no_quorum()));
     outside.keeps_firing(1200).await;
-    let behind = outside.now().to_ms() - *outside.last_query_at.lock();
+    let behind = outside.now().to_ms() - *outside.queries.lock().last().unwrap();
     assert!(behind <= DurationMs::secs(40 + 15), "{behind:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_group_does_not_skip_to_an_evaluation_that_has_to_wait() {
+    let mut evaluated = Vec::new();
+    for write_time in [0, 8] {
+        let (outside, runner, _) = start(ONE_ALERT).await;
+        outside.set_behaviour("x", QueryBehaviour::Slow(16));
+        let unwritten = covering::UnwrittenScrapes::default();
+        drop(tokio::spawn(unwritten.clone().report_within_process(runner.on_unwritten_report())));
+        let before = outside.queries.lock().len();
+        for _ in 0..1600 {
+            let scrape = unwritten.add(&model::TenantId::anonymous(), outside.now().to_ms());
+            drop(tokio::spawn(sleep(Duration::from_secs(write_time)).map(|()| drop(scrape))));
+            sleep(Duration::from_secs(1)).await;
+        }
+        evaluated.push(outside.queries.lock().len() - before);
+    }
+    assert!(evaluated[0] >= 98 && evaluated[1] >= evaluated[0] - 2, "{evaluated:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use active_config::{ActiveConfig, ReloadCause, ReloadCommit, ReloadReport, Reloa
 use cluster::{RuleGroups, StoredRules};
 use config::Config;
 use config::rule_files::UnknownKeys;
-use discovery::{MonitorRejection, MonitoringObject};
+use discovery::{Contribution, MonitorRejection, MonitoringObject};
 use disk::RealDisk;
 use evaluator::Evaluator;
 use futures::FutureExt;
@@ -416,6 +416,10 @@ fn report_problems(process: &Process, notifier: &Arc<Notifier>) {
     });
 }
 
+fn has_scrape_jobs(config: &Config, objects: &[MonitoringObject]) -> bool {
+    !config.scrape_configs.is_empty() || objects.iter().any(|object| matches!(object.wants, Contribution::Jobs(_)))
+}
+
 impl Reloader for Manager {
     fn prepare<'a>(
         &'a self,
@@ -424,6 +428,7 @@ impl Reloader for Manager {
     ) -> BoxFuture<'a, Result<ReloadCommit<'a>, ReloadCause>> {
         let commit = move |(mut rules, alerting): (ConfiguredRules, notifier::PreparedConfig)| {
             async move {
+                self.runner.set_has_scrape_jobs(has_scrape_jobs(config, objects));
                 Arc::make_mut(&mut rules.sources).set_objects(objects);
                 let mut configured = self.configured.lock().await;
                 {
@@ -439,12 +444,13 @@ impl Reloader for Manager {
 
     fn apply_objects<'a>(
         &'a self,
-        _: &'a Config,
+        config: &'a Config,
         objects: &'a [MonitoringObject],
     ) -> BoxFuture<'a, Vec<MonitorRejection>> {
         async move {
             let mut configured = self.configured.lock().await;
             let Some(configured) = configured.as_mut() else { return Vec::new() };
+            self.runner.set_has_scrape_jobs(has_scrape_jobs(config, objects));
             Arc::make_mut(&mut configured.sources).set_objects(objects);
             self.load_groups(configured).await
         }

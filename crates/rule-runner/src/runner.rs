@@ -1,7 +1,7 @@
 //! All groups, and the effect of a reload. Source: `Manager.Update` of `rules/manager.go`.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ use crate::pace::LateGroups;
 use crate::problems::{self, GroupProblems, named};
 use crate::recorders::Recorders;
 use crate::storage::Storage;
-use crate::term::OwnershipTerm;
+use crate::term::{ClusterStop, OwnershipTerm};
 use crate::waiting::{GroupProgress, ScrapeReports};
 
 /// How often the alert WAL records that groups are being evaluated. After a restart, the time without evaluations is
@@ -140,6 +140,7 @@ pub(crate) struct RunnerShared {
     pub(crate) backlogs: Mutex<Backlogs>,
     pub(crate) gaps: GapLog,
     pub(crate) started_at: TimeNs,
+    pub(crate) has_scrape_jobs: AtomicBool,
     /// True while the ruler has no majority. Another one may then have resolved its alerts, so it repeats none that it
     /// cannot evaluate, and `stand_in` renews them.
     pub(crate) is_alone: AtomicBool,
@@ -301,6 +302,7 @@ impl Runner {
             backlogs: Mutex::default(),
             gaps: GapLog::default(),
             started_at: (dependencies.now)(),
+            has_scrape_jobs: AtomicBool::new(true),
             is_alone: AtomicBool::new(false),
             external_url: external_url(&settings.external_url),
             concurrent_rules: Arc::new(Semaphore::new(settings.concurrent_rules_max)),
@@ -329,6 +331,11 @@ impl Runner {
     /// Sets `rule_query_offset` of the configuration.
     pub fn set_query_offset(&self, query_offset: DurationMs) {
         *self.shared.query_offset.lock() = query_offset;
+    }
+
+    /// Whether the configuration of this process has scrape jobs.
+    pub fn set_has_scrape_jobs(&self, has_jobs: bool) {
+        self.shared.has_scrape_jobs.store(has_jobs, Ordering::Relaxed);
     }
 
     /// Makes the links of alerts lead to this URL, which has no slash at its end.
@@ -438,7 +445,8 @@ impl Runner {
         if now.is_past(last, for_outage_tolerance) {
             return RuleGroupState::started(definition);
         }
-        let made_up = if term.was_unscraped { DurationMs::ZERO } else { MISSED_ALERTS_MAX };
+        let made_up =
+            if term.after_stop == Some(ClusterStop::OfAllRoles) { DurationMs::ZERO } else { MISSED_ALERTS_MAX };
         let downtime = DurationMs((now.to_ms() - last.to_ms()).0 - made_up.0).max(DurationMs::ZERO);
         RuleGroupState::resumed(definition, states, downtime, for_grace_period)
     }

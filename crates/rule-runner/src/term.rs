@@ -13,6 +13,18 @@ use crate::grid::EvaluationGrid;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Superseded;
 
+/// Why no ruler has evaluated a group for longer than a failover takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClusterStop {
+    /// All-in-one nodes without scrape jobs had no majority for under a minute. Senders repeat their writes, so nothing is lost.
+    Retried,
+    /// All rulers were down, and in a power failure the other nodes, too.
+    OfRulers,
+    /// All-in-one nodes had no majority, and stored nothing. The missed evaluations are not made up: they would find healthy
+    /// targets absent.
+    OfAllRoles,
+}
+
 /// The time of a wait is stored as an alert of a rule that no group has. The next owner deletes it.
 const WAIT_KEY: RuleKey = RuleKey(u128::from_le_bytes(*b"evaluation waits"));
 
@@ -28,9 +40,8 @@ pub(crate) struct OwnershipTerm {
     pub(crate) takes_over: bool,
     /// When the next evaluation was due, or the previous owner last waited for its samples.
     pub(crate) due_at: TimeNs,
-    /// Whether nothing was scraped since then. The missed evaluations are then not made up: they would find healthy targets
-    /// absent.
-    pub(crate) was_unscraped: bool,
+    /// `None` if the group was taken over in time.
+    pub(crate) after_stop: Option<ClusterStop>,
     /// Changes since the last commit. At first, they delete the alerts of rules that the group no longer has.
     pub(crate) uncommitted: Vec<AlertChange>,
     pub(crate) grid: EvaluationGrid,

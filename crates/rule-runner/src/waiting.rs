@@ -139,6 +139,11 @@ impl EvaluationWait {
         DurationMs(i64::try_from(since.elapsed().as_millis()).unwrap_or(i64::MAX))
     }
 
+    /// The query time from which evaluations of the group would have to wait for a scrape.
+    pub(crate) fn unwritten_from(&self) -> Option<TimestampMs> {
+        self.tenants.iter().filter_map(|tenant| self.shared.scrapes.oldest_awaited(tenant, false)).min()
+    }
+
     /// Returns when the samples up to the query time can be read, or will not come soon.
     pub(crate) async fn wait_for_samples(&self) -> Result<(), Stopped> {
         let Some(cause) = self.cause() else { return Ok(()) };
@@ -251,7 +256,7 @@ impl EvaluationWait {
                 && state.recovered_at.is_none_or(|at| at.elapsed() < RECOVERY_TIME)
         };
         self.tenants.iter().find_map(|tenant| {
-            if self.shared.scrapes.delays(tenant, self.query_time, has_just_recovered) {
+            if self.shared.scrapes.oldest_awaited(tenant, has_just_recovered).is_some_and(|at| at <= self.query_time) {
                 return Some("unwritten scrapes");
             }
             self.awaits_senders(tenant, has_just_recovered).then_some("the backlog of senders")

@@ -14,7 +14,7 @@ use crate::commits::CommitOutcome;
 use crate::grid::EvaluationGrid;
 use crate::holds::{GapCause, GapScope};
 use crate::problems::named;
-use crate::term::{OwnershipTerm, Superseded};
+use crate::term::{ClusterStop, OwnershipTerm, Superseded};
 use crate::waiting::{self, EvaluationWait, Retries, Stopped};
 
 /// Number of evaluations before the series `ALERTS_FOR_STATE` are read. In the first evaluation, data may be missing.
@@ -51,7 +51,7 @@ impl GroupLoop {
         let schedule = self.group.definition().schedule();
         let mut slot = schedule.first(self.schedule_now());
         if let Some(last) = self.term.as_ref().and_then(OwnershipTerm::last_of_previous_owner) {
-            self.suspect_stop_since(last);
+            self.record_stop_before_term(last);
             self.suspect_backlog(last);
             if !self.was_unscraped() {
                 let last = self.catch_up(last).await?;
@@ -83,7 +83,11 @@ impl GroupLoop {
             if evaluations == EVALUATIONS_BEFORE_RESTORING && self.group.is_restoring() {
                 self.restore(slot.at).await;
             }
-            slot = self.next_slot(slot.at, self.on_time(slot.at));
+            // A slow group that skipped to an evaluation that has to wait would become slower still.
+            let offset = self.shared.query_offset_of(self.group.definition());
+            let ready_until = evaluation.wait.unwritten_from().filter(|_| !self.has_given_up);
+            let on_time = self.on_time(slot.at);
+            slot = self.next_slot(slot.at, ready_until.map_or(on_time, |at| on_time.min(TimeNs::from(at) + offset)));
             self.recorders.advance(slot.at);
             if slot.at > self.schedule_now() {
                 self.recorders.record_on_time();
@@ -258,12 +262,11 @@ impl GroupLoop {
         Ok(Evaluation { at: slot.at, scope, wait: Arc::new(wait) })
     }
 
-    /// Records a stop if the evaluation after `last` was long overdue when this process started. Then all rulers were
-    /// down, and in a power failure the other nodes, too.
-    fn suspect_stop_since(&self, last: TimeNs) {
-        let is_overdue = |term: &OwnershipTerm| self.shared.started_at.is_past(term.due_at, FAILOVER_MAX);
-        if self.was_unscraped() || self.term.as_ref().is_some_and(is_overdue) {
-            self.record_stop(last);
+    fn record_stop_before_term(&self, last: TimeNs) {
+        match self.term.as_ref().and_then(|term| term.after_stop) {
+            None => {}
+            Some(ClusterStop::Retried) => self.shared.record_stop(self.group.definition(), last),
+            Some(ClusterStop::OfRulers | ClusterStop::OfAllRoles) => self.record_stop(last),
         }
     }
 
@@ -298,7 +301,7 @@ impl GroupLoop {
     }
 
     fn was_unscraped(&self) -> bool {
-        self.term.as_ref().is_some_and(|term| term.was_unscraped)
+        self.term.as_ref().is_some_and(|term| term.after_stop == Some(ClusterStop::OfAllRoles))
     }
 
     /// Records an evaluation that has just ended. `began` is by `schedule_now`.

@@ -49,21 +49,20 @@ struct Drain {
 }
 
 impl ScrapeReports {
-    /// Whether a query of `tenant` at `query_time` should wait. With `has_just_recovered`, it waits however long writes
-    /// have failed, because they are about to succeed.
-    pub(super) fn delays(&self, tenant: &TenantId, query_time: TimestampMs, has_just_recovered: bool) -> bool {
-        self.0.lock().scrapers.values().any(|scraper| {
-            let Some((report, received_at)) = &scraper.last else { return false };
-            let Some(oldest) = report.oldest.get(tenant).filter(|oldest| oldest.timestamp <= query_time) else {
-                return false;
-            };
+    /// The oldest scrape of `tenant` that queries should wait for. With `has_just_recovered`, they wait however long writes
+    /// have failed, because those are about to succeed.
+    pub(super) fn oldest_awaited(&self, tenant: &TenantId, has_just_recovered: bool) -> Option<TimestampMs> {
+        let awaited = |scraper: &Scraper| {
+            let (report, received_at) = scraper.last.as_ref()?;
+            let oldest = report.oldest.get(tenant)?;
             let report_age = received_at.elapsed();
             // The report that ends this wait opens the gap.
             let is_recent =
                 oldest.age < UNWRITTEN_WAIT_MAX && oldest.age + report_age < UNWRITTEN_WAIT_MAX + REPORT_AGE_MAX;
             let is_draining = scraper.drains.get(tenant).is_some_and(|of| of.began_at.elapsed() < UNWRITTEN_WAIT_MAX);
-            is_recent || is_draining || has_just_recovered && report_age < REPORT_AGE_MAX
-        })
+            (is_recent || is_draining || has_just_recovered && report_age < REPORT_AGE_MAX).then_some(oldest.timestamp)
+        };
+        self.0.lock().scrapers.values().filter_map(awaited).min()
     }
 }
 

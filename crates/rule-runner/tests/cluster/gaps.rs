@@ -339,6 +339,26 @@ async fn equal_nodes_make_up_no_alerts_for_a_time_in_which_all_were_down() {
     }
 }
 
+/// Senders repeat what they could not write, so no sample is missing.
+#[tokio::test(start_paused = true)]
+async fn a_stop_of_under_a_minute_is_no_gap_for_nodes_that_scrape_nothing() {
+    for (stop, fires) in [(40, false), (70, true)] {
+        // The condition is false from 130 to 140 seconds, so it never lasts for 200.
+        let text = "groups: [{name: g, interval: 5s, rules: [{alert: A, expr: 'm > 0', for: 200s}]}]";
+        let groups = load("r.yml", text, &LoadOptions::default()).unwrap().groups;
+        let simulated = SimulatedCluster::with(1, "load 5s\n  m 1x25 0x1 1x30\n", groups);
+        *simulated.has_equal_nodes.lock().unwrap() = true;
+        for time in [FAILS_AT, 100] {
+            let rulers = RULERS.map(|name| start(&simulated, name));
+            rulers.iter().for_each(|ruler| ruler.runner.set_has_scrape_jobs(false));
+            seconds(time).await;
+            drop(rulers);
+            seconds(stop).await;
+        }
+        assert_eq!(!simulated.sent.lock().unwrap().is_empty(), fires, "after {stop} s");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn other_ruler_processes_keep_a_gap() {
     let mut scenario = Scenario::with_short_windows("5s", 70).await;
