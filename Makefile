@@ -179,7 +179,7 @@ test-seeds: COUNT := 200
 test-seeds: just-test ## all seeded tests with other seeds: FIRST=… COUNT=200 ONLY='not package(e2e)'
 	@$(TEST_DATA) tools/tests/test-seeds.sh $(FIRST) $(COUNT) '$(ONLY)'
 
-test-upgrades: setup-tests ## build the last release from the git history, and upgrade from it: VERSIONS="0.4 0.5"
+test-upgrades: setup-tests ## build the last release from the git history, and upgrade from it: VERSIONS="0.8 0.9"
 	@tools/peers.sh | grep '^#'
 	$(BUILD) --bins
 	@released=$$(tools/released.sh $(VERSIONS)) && NARTHEX_RELEASED=$$released tools/test.sh -p e2e -p chaos -- upgrade released
@@ -193,8 +193,8 @@ test-compose: setup ## test the cluster of deploy/compose, as root
 test-k8s: setup ## test the manifests and the Helm chart, as root
 	cargo build --profile quick --quiet -p narthex -p chaos
 	tools/deploy-tests/test-k8s.sh $(TARGET)/quick/narthex $(TARGET)/quick/chaos-ledger
-	$(if $(RELEASED),,@echo "skipping the upgrades from the chart of 0.8: NARTHEX_RELEASED is not set")
-	tools/deploy-tests/test-k8s-chart.sh $(TARGET)/quick/narthex $(RELEASED)/49d9e23 trial one_zone $(if $(RELEASED),upgrade rollouts)
+	$(if $(RELEASED),,@echo "skipping the upgrades from the released chart: NARTHEX_RELEASED is not set")
+	tools/deploy-tests/test-k8s-chart.sh $(TARGET)/quick/narthex $(RELEASED)/$$(awk 'END { print $$2 }' tests/released.txt) trial one_zone $(if $(RELEASED),upgrade rollouts)
 
 # The feature `portable` turns off the code that only Linux has.
 test-portable: setup-tests ## test on Linux the code that macOS gets

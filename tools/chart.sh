@@ -9,7 +9,6 @@ mkdir -p "${1:?give a folder}"
 out=$(realpath "$1")
 cd "$(dirname "$0")/../deploy"
 if [ ! "$out" -ef helm ]; then
-  rm -f "$out/templates/cluster-without-tls.yaml" # of version 0.4
   cp -r helm/. "$out"
 fi
 rm -rf "$out/files/dashboards"

@@ -51,7 +51,6 @@ fn a_cluster_that_was_upgraded_goes_back_under_load_and_keeps_what_it_acknowledg
     from_newest_version("42-cluster-downgrade")
 }
 
-/// `make chaos` runs the scenario from the older versions, too.
 fn from_newest_version(name: &str) -> Result<()> {
     let Some(released) = released::newest() else { return Ok(()) };
     let folder = tempfile::tempdir()?;

@@ -109,7 +109,7 @@ fn no_rejection_of_a_centre_costs_a_second_request_or_any_other_sample() -> Resu
 }
 
 #[test]
-fn a_backlog_survives_the_upgrade_from_checkpoints_and_the_way_back() -> Result<()> {
+fn a_backlog_survives_the_upgrade_from_checkpoints() -> Result<()> {
     let Some(released) = e2e::released::version("0.6") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut centre = Setup::narthex(&folder.path().join("centre"))?.start()?;
@@ -129,6 +129,6 @@ fn a_backlog_survives_the_upgrade_from_checkpoints_and_the_way_back() -> Result<
         agent.stop()?;
     }
     link.allow(usize::MAX);
-    let _agent = old.start()?;
+    let _agent = new.start()?;
     wait::until("the whole backlog", PATIENCE, || Ok((stored(&mut centre, "m")? == 500.0).then_some(())))
 }

@@ -186,13 +186,8 @@ rollouts() {
   start_canary
   start_writes
 
-  # This copy of the chart treats the test's Kubernetes like version 1.37.
-  local chart=$work/chart
-  cp -r deploy/helm "$chart"
-  sed -i 's/>=1.37.0-0/>=1.0.0-0/' "$chart/templates/_live.tpl"
-  refused 'can stop a whole group' helm_upgrade --set=image=narthex:test
-  follow_steps --set=image=narthex:test
-  say "the steps have replaced the ingesters of the release"
+  helm_upgrade --set=image=narthex:test
+  await_rollout
 
   # Kubernetes 1.37 would delete each pod that is outdated, not terminating and not ready.
   local outdated

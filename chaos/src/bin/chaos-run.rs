@@ -70,12 +70,12 @@ fn main() -> Result<ExitCode> {
     Ok(if rows.iter().any(|row| row.failed) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// The file of each scenario. One that upgrades a cluster runs once from each released version.
+/// The file of each scenario. One that upgrades a cluster begins with the last release.
 fn runs(paths: &[PathBuf]) -> Result<Vec<(PathBuf, Option<Released>)>> {
     let mut runs = Vec::new();
     for file in files(paths)? {
         if Scenario::load(&file)?.upgrades() {
-            runs.extend(released::all().into_iter().map(|released| (file.clone(), Some(released))));
+            runs.extend(released::newest().map(|released| (file.clone(), Some(released))));
         } else {
             runs.push((file, None));
         }

@@ -68,8 +68,8 @@ impl ActiveConfig {
             Err(status) if status.code() != Code::Unimplemented => {
                 format!("{id}: not reloaded: {}\n", status.message())
             }
-            Err(_) if map.version_of(id) == map.version_of(&peers.own) => String::new(),
-            Err(_) => format!("{id}: not reloaded: it runs an older version\n"),
+            // Its roles have no configuration.
+            Err(_) => String::new(),
         });
         let text: String = FuturesOrdered::from_iter(lines).collect().await;
         if !text.is_empty() {

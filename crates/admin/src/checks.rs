@@ -1,4 +1,4 @@
-//! `narthex admin check-restart` and `check-removal`. They only read, with calls that version 0.7 has, because the
+//! `narthex admin check-restart` and `check-removal`. They only read, with calls that the last release has, because the
 //! Helm chart runs the new binary against the old cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +30,11 @@ impl AdminClient {
             let voters = reply.status.voters.clone();
             let snapshot = self.snapshot_of(reply, self.timeout).await?;
             let map = &snapshot.map;
+            for (node, _) in map.nodes().filter(|(node, _)| map.is_node_up(node)) {
+                if let Some(version) = map.version_of(node).filter(|version| version.is_unsupported()) {
+                    return Err(Error::SkipsRelease(node.clone(), version.clone()));
+                }
+            }
             if unreplicated == Unreplicated::Pass && (map.replication_factor() < 3 || map.groups().is_empty()) {
                 return print("The cluster has no group of three, so there is no redundancy to protect.");
             }

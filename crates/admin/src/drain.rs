@@ -2,14 +2,11 @@
 
 use std::time::Instant;
 
-use cluster::{ClusterMap, Feature, Group, GroupId, NodeId, NodeState, Replica};
+use cluster::{ClusterMap, Group, GroupId, NodeId, NodeState, Replica};
 use proto::v1::{DrainReply, DrainRequest};
 
 use crate::ingesters::{ClusterSnapshot, PROGRESS_INTERVAL, copy_progress, reported_status, samples};
 use crate::{AdminClient, CallError, Error, Safety, print};
-
-const WITHOUT_LEARNERS: &str = "the feature `learners` is not enabled yet: writes need all other members until the new \
-    one is filled, and the drained ingester is a spare if it is started again";
 
 impl AdminClient {
     /// Replaces an ingester with the spare `to`, or with any spare in its zone, and prints the progress.
@@ -35,10 +32,6 @@ impl AdminClient {
     /// Lets a drained ingester stay in its group, or be a spare if it has left it.
     pub async fn cancel_node_drain(&self, node: &NodeId) -> Result<(), Error> {
         let map = self.snapshot().await?.map;
-        // Older rulers ignore `cancel`, and would drain the node.
-        if !map.features().contains(Feature::Learners) {
-            return Err(Error::CannotCancel);
-        }
         if let Some(replica) =
             map.node(node).map(|known| known.replica(node)).filter(|replica| map.is_left_over(replica))
         {
@@ -93,9 +86,6 @@ impl AdminClient {
                 map.group_of(leaving).filter(has_begun).ok_or(rejected)?.id()
             }
         };
-        if !map.features().contains(Feature::Learners) {
-            print(WITHOUT_LEARNERS)?;
-        }
         Ok(group)
     }
 

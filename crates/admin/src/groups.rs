@@ -103,7 +103,7 @@ pub(crate) fn lines(map: &ClusterMap, replication: &Replication, now: TimestampM
     lines
 }
 
-/// The current failover, or which groups could fail over. Empty in a cluster with one group, and under an older leader.
+/// The current failover, or which groups could fail over. Empty in a cluster with one group.
 fn failover_lines(map: &ClusterMap, replication: &Replication) -> Vec<String> {
     if let Some(FailoverRecord { group, survivor, substitutes, since, .. }) = map.failover() {
         let since = date::format(*since);

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use cluster::{ClusterMap, GroupId, Home};
 use membership::home_share;
+use model::text::Columns;
 use proto::v1::Replication;
-
-use crate::ingesters::aligned;
 
 /// Maximum number of tenant names in one row. `--json` lists all.
 const NAMES_MAX: usize = 10;
@@ -32,7 +31,7 @@ pub(crate) fn table(map: &ClusterMap, replication: &Replication) -> String {
         };
         rows.push([name_groups(&home.groups), full, change, names]);
     }
-    if rows.len() > 1 { format!("\n{}", aligned(&rows)) } else { String::new() }
+    if rows.len() > 1 { format!("\n{}", Columns::NARROW.table(&rows)) } else { String::new() }
 }
 
 fn name_groups<'a>(groups: impl IntoIterator<Item = &'a GroupId>) -> String {

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::{BinaryVersion, ClusterMap, Feature, Group, Node, NodeId, NodeState, Replica, Role, Roles};
+use cluster::{BinaryVersion, ClusterMap, Group, Node, NodeId, NodeState, Replica, Role, Roles};
 use membership::{
     AllInOneNode, MapFollower, MapSource as _, add_all_in_one_nodes, add_compactors, add_replication, all_in_one_nodes,
     decode_problems, map_as_json, problems_as_json,
 };
+use model::text::Columns;
 use process::clock;
 use proto::v1::{CompactorReport, MemberStatus, NodeSummary, Replication};
 use serde_json::json;
@@ -17,9 +18,6 @@ use crate::{AdminClient, Error, groups, homes};
 
 /// How often the progress of a replacement is read.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-
-const NOT_ENABLED: &str = "no ingester is replaced until the feature member-replacement is enabled: when all nodes \
-    have run a version that has it for --cluster.downgrade-window\n";
 
 /// The cluster as the leader of the control plane knows it.
 pub(crate) struct ClusterSnapshot {
@@ -131,12 +129,9 @@ pub(crate) fn as_table(snapshot: &ClusterSnapshot) -> String {
         let samples = if map.is_node_drained(id) { "none: drained, can be switched off" } else { "none: a spare" };
         rows.push(row("-".to_owned(), id, node, samples.to_owned()));
     }
-    let mut text = aligned(&rows);
+    let mut text = Columns::NARROW.table(&rows);
     for line in groups::lines(map, replication, clock::now()) {
         text.push_str(&format!("{line}\n"));
-    }
-    if !map.features().contains(Feature::MemberReplacement) {
-        text.push_str(NOT_ENABLED);
     }
     for reason in &replication.waiting {
         text.push_str(&format!("waiting: {reason}\n"));
@@ -152,13 +147,13 @@ pub(crate) fn as_table(snapshot: &ClusterSnapshot) -> String {
         + &others
 }
 
-/// A paragraph with the fullest node of each role. Empty under an older leader.
+/// A paragraph with the fullest node of each role.
 fn load(replication: &Replication) -> String {
     let mut rows = vec![["LOAD", "LIMIT", "ROLE", "FULLEST", "ADVICE"].map(str::to_owned)];
     for load in replication.load.iter().flat_map(|load| load.roles.clone()) {
         rows.push([format!("{:.0} %", 100.0 * load.share), load.limit, load.role, load.node, load.advice]);
     }
-    if rows.len() > 1 { format!("\n{}", aligned(&rows)) } else { String::new() }
+    if rows.len() > 1 { format!("\n{}", Columns::NARROW.table(&rows)) } else { String::new() }
 }
 
 /// A paragraph with a row for each all-in-one node. Empty if there is none.
@@ -183,7 +178,7 @@ fn equal_nodes(snapshot: &ClusterSnapshot) -> String {
     let heads = ["NODE", "STATE", "VERSION", "CONFIGURATION", "TARGETS", "RULE GROUPS", "DISK", "ADDRESS"];
     let mut rows = vec![heads.map(str::to_owned)];
     rows.extend(all_in_one_nodes(&snapshot.map, &snapshot.summaries).map(row));
-    if rows.len() > 1 { format!("\n{}", aligned(&rows)) } else { String::new() }
+    if rows.len() > 1 { format!("\n{}", Columns::NARROW.table(&rows)) } else { String::new() }
 }
 
 /// A line for each compactor that has `--compactor.format` or sees Parquet blocks.
@@ -229,16 +224,7 @@ fn other_nodes(snapshot: &ClusterSnapshot) -> String {
             rows.push(cells.map(str::to_owned));
         }
     }
-    if rows.len() > 1 { format!("\n{}", aligned(&rows)) } else { String::new() }
-}
-
-pub(crate) fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
-    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
-    let line = |row: &[String; N]| {
-        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  "));
-        format!("{}\n", cells.collect::<String>().trim_end())
-    };
-    rows.iter().map(line).collect()
+    if rows.len() > 1 { format!("\n{}", Columns::NARROW.table(&rows)) } else { String::new() }
 }
 
 /// Describes the progress of a group's new member, and what replacements wait for.
@@ -321,7 +307,7 @@ mod tests {
     fn the_table_has_a_wiped_ingester_once_and_the_nodes_of_all_roles() {
         let mut cluster = crate::test_cluster::TestCluster::new("a@z1 b@z2", 2);
         cluster.apply(&ClusterCommand::EnableFeature {
-            feature: Feature::MemberReplacement,
+            feature: cluster::Feature::MemberReplacement,
             seen: cluster.snapshot().map.version(),
         });
         cluster.join("a", "z1", Role::Ingester, 2);
@@ -413,8 +399,6 @@ GROUP  INGESTER    ZONE  STATE  SAMPLES
 0      ingester-2  z2    up     complete
 0      ingester-1  z1    lost   leaves when the new member is filled
 -      ingester-4  z2    up     none: a spare
-no ingester is replaced until the feature member-replacement is enabled: when all nodes have run a version that has it \
-for --cluster.downgrade-window
 waiting: a reason
 
 version unknown: all nodes

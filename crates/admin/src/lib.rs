@@ -20,7 +20,7 @@ mod voters;
 use std::io::Write as _;
 use std::time::Duration;
 
-use cluster::{GroupId, NodeId};
+use cluster::{BinaryVersion, GroupId, NodeId, OLDEST_PEER_VERSION};
 use membership::CallError;
 
 pub use checks::Unreplicated;
@@ -61,12 +61,15 @@ pub enum Error {
     NoMajority { remaining: usize, silent: String },
     #[error("{node} stays a member of group {group}: the drain was cancelled")]
     StaysMember { group: GroupId, node: NodeId },
+    #[error(
+        "{0} runs version {1}, which cannot run beside this one. Upgrade all nodes to {OLDEST_PEER_VERSION} first, or \
+         stop all of them before you start this version"
+    )]
+    SkipsRelease(NodeId, BinaryVersion),
     #[error("{0} is not drained, so there is nothing to cancel")]
     NotDrained(NodeId),
-    #[error("{0} is not up, or it or the leader runs an older version: start it, or delete its data directory")]
+    #[error("{0} is not up: start it, or delete its data directory")]
     NotReadmitted(NodeId),
-    #[error("the drain of an ingester cannot be cancelled until the feature `learners` is enabled")]
-    CannotCancel,
     #[error("group {0} is not emptied any more: the drain was cancelled")]
     Cancelled(GroupId),
     #[error("no listed node that answers has the name {0}: start it with its disk")]

@@ -5,10 +5,8 @@
 //! in [`crate::Leases`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
-use crate::identity::names;
 use crate::{ClusterCommand, ClusterMap, Feature, Features, Incarnation, NodeBinary, NodeId, NodeState, Replica};
 
 /// A feature that is not enabled yet, and why.
@@ -71,10 +69,6 @@ impl BinaryTracker {
     ) -> Vec<PendingFeature> {
         self.reported.retain(|id, _| map.node(id).is_some() || voters.contains(id));
         self.wanted.retain(|id, _| map.is_node_up(id));
-        // A takeover needs most features, and the cluster takes no samples until it has ended.
-        let is_taking_over = self.wanted.values().any(|wanted| wanted.contains(Feature::Takeover));
-        let downgrade_window =
-            if is_taking_over && map.groups().is_empty() { Duration::ZERO } else { downgrade_window };
         let mut pending = Vec::new();
         for feature in Features::ALL.except(map.features()).iter() {
             // No operator requests this feature, so the downgrade window applies.
@@ -96,11 +90,8 @@ impl BinaryTracker {
         pending
     }
 
-    /// Commands that record the binary versions which the map does not have yet. Empty until the feature is enabled.
+    /// Commands that record the binary versions which the map does not have yet.
     pub fn versions_due(&self, map: &ClusterMap) -> Vec<ClusterCommand> {
-        if !map.features().contains(Feature::NodeVersions) {
-            return Vec::new();
-        }
         let due = map.nodes().filter_map(|(id, node)| {
             let (incarnation, binary) = self.reported.get(id)?;
             let version = binary.version.clone()?;
@@ -116,17 +107,6 @@ impl PendingFeature {
     pub fn command(&self, map: &ClusterMap) -> Option<ClusterCommand> {
         let is_due = self.missing.is_empty() && self.downgrade_left.is_zero() && map.cluster().is_some();
         is_due.then(|| ClusterCommand::EnableFeature { feature: self.feature, seen: map.version() })
-    }
-}
-
-impl fmt::Display for PendingFeature {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the feature {} ", self.feature)?;
-        if self.missing.is_empty() {
-            let minutes = self.downgrade_left.as_secs().div_ceil(60);
-            return write!(f, "is enabled within {minutes} min, when --cluster.downgrade-window has passed");
-        }
-        write!(f, "waits for nodes that are silent or run an older version: {}", names(&self.missing))
     }
 }
 

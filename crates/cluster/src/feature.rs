@@ -150,7 +150,20 @@ impl Features {
         .with(Feature::Homes)
         .with(Feature::GroupFailover);
 
-    /// Features that are enabled as soon as all nodes can read them.
+    /// Features that every role relies on. The leader and a single process enable them at once, because the last release reads them.
+    pub const REQUIRED: Features = Features(0)
+        .with(Feature::NodeVersions)
+        .with(Feature::Rules)
+        .with(Feature::Compaction)
+        .with(Feature::MemberReplacement)
+        .with(Feature::PartitionMoves)
+        .with(Feature::DatedDeletions)
+        .with(Feature::Learners)
+        .with(Feature::SeriesLimits)
+        .with(Feature::CompactFormats)
+        .with(Feature::StableTargets);
+
+    /// Features that are enabled without a request, once all nodes can read them.
     pub const AUTOMATIC: Features = Features::ALL.except(Features::ON_DEMAND);
 
     pub const fn from_bits(bits: u64) -> Features {
@@ -174,6 +187,11 @@ impl Features {
 
     pub const fn is_empty(self) -> bool {
         self.0 == 0
+    }
+
+    #[must_use]
+    pub const fn union(self, other: Features) -> Features {
+        Features(self.0 | other.0)
     }
 
     /// The features that are not in `other`.
@@ -213,8 +231,18 @@ name!(
     BinaryVersion, 64, |b| b.is_ascii_alphanumeric() || b".+-".contains(&b)
 );
 
-/// The binary of a node, as the node reports it. Binaries that predate features report nothing, which is the default
-/// value.
+impl BinaryVersion {
+    /// Whether it is a release before [`OLDEST_PEER_VERSION`].
+    pub fn is_unsupported(&self) -> bool {
+        let numbers = |text: &str| Vec::from_iter(text.split('.').take(2).map(|number| number.parse::<u32>().ok()));
+        numbers(self.as_str()) < numbers(OLDEST_PEER_VERSION)
+    }
+}
+
+/// The oldest release that can run in a cluster with this version. Older clusters upgrade one release at a time, or with a full stop.
+pub const OLDEST_PEER_VERSION: &str = "0.9";
+
+/// The binary of a node, as the node reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeBinary {
     pub version: Option<BinaryVersion>,
@@ -225,6 +253,11 @@ pub struct NodeBinary {
 impl NodeBinary {
     pub fn this() -> NodeBinary {
         NodeBinary { version: BinaryVersion::new(env!("CARGO_PKG_VERSION")), reads: Features::ALL }
+    }
+
+    /// Whether it is [`OLDEST_PEER_VERSION`] or newer. That release is the first that reads this feature.
+    pub fn is_supported(&self) -> bool {
+        self.reads.contains(Feature::GroupFailover)
     }
 }
 

@@ -48,7 +48,9 @@ pub use codec::DecodeError;
 pub use command::{COMMAND_BYTES_MAX, ClusterCommand};
 pub use deletion::Deletion;
 pub use failover::FailoverRecord;
-pub use feature::{BinaryVersion, Feature, Features, NodeBinary, TenantsNews, TenantsReport, TenantsReporter};
+pub use feature::{
+    BinaryVersion, Feature, Features, NodeBinary, OLDEST_PEER_VERSION, TenantsNews, TenantsReport, TenantsReporter,
+};
 pub use group::{ChangeError, Generation, GenerationNumber, Group, GroupId, Learner, Member};
 pub use growth::{missing_number, next_growth, next_growth_among};
 pub use handover::next_handover;

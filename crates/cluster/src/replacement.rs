@@ -12,16 +12,12 @@ use std::time::Duration;
 use crate::growth::spares_for;
 use crate::identity::names;
 use crate::{
-    ClusterCommand, ClusterMap, Feature, Group, GroupId, Learner, Node, NodeId, NodeState, PendingFeature, Replica,
-    Role, Zone,
+    ClusterCommand, ClusterMap, Feature, Group, GroupId, Learner, Node, NodeId, NodeState, Replica, Role, Zone,
 };
 
 /// Why a necessary replacement of a member is blocked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplacementObstacle {
-    /// The feature that replacements need is not enabled.
-    #[error("no ingester is replaced: {0}")]
-    NotEnabled(PendingFeature),
     /// All ingesters of a zone are missing.
     #[error("all ingesters of zone {0} are missing")]
     ZoneMissing(Zone),

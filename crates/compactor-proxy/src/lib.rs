@@ -38,8 +38,8 @@ enum Error {
     NoCompactor,
     #[error("the compactor {0} does not answer")]
     Unreachable(NodeId, #[source] tower::BoxError),
-    #[error("the compactor {0} runs an earlier version: upgrade it, or send the request to its own address")]
-    EarlierVersion(NodeId),
+    #[error("the compactor {0} is starting, or its node has no compactor")]
+    NotServing(NodeId),
     #[error("another node has the address of the compactor")]
     WrongRecipient,
     #[error("the request cannot be passed on")]
@@ -52,8 +52,9 @@ impl IntoResponse for Error {
             Error::Denied(denial) => denial.status(),
             Error::AdminApiOff => StatusCode::FORBIDDEN,
             Error::Busy => StatusCode::TOO_MANY_REQUESTS,
-            Error::NoCompactor | Error::Unreachable(..) | Error::WrongRecipient => StatusCode::SERVICE_UNAVAILABLE,
-            Error::EarlierVersion(_) => StatusCode::NOT_IMPLEMENTED,
+            Error::NoCompactor | Error::Unreachable(..) | Error::NotServing(_) | Error::WrongRecipient => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
             Error::Malformed => StatusCode::BAD_REQUEST,
         };
         if let Error::Unreachable(..) = self {

@@ -122,7 +122,7 @@ impl Relay {
         let (head, body) = channel.clone().oneshot(relayed).await.map_err(|e| unreachable(e.into()))?.into_parts();
         // gRPC responds to a call of an unknown service with status 200.
         if head.headers.contains_key("grpc-status") {
-            return Err(Error::EarlierVersion(replica.node));
+            return Err(Error::NotServing(replica.node));
         }
         let mut response = Response::new(Body::new(body.map_err(move |error| {
             let _held_until_the_end = (&permit, &channel);

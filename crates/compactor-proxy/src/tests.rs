@@ -122,7 +122,7 @@ async fn a_compactor_that_cannot_answer_is_named() {
     let dead = RelayDestination { replica: replica("b"), address: Address::new("127.0.0.1:0").unwrap() };
     for (destination, status, expected) in [
         (None, 503, "no compactor is up"),
-        (Some(earlier), 501, "the compactor b runs an earlier version"),
+        (Some(earlier), 503, "the compactor b is starting"),
         (Some(replaced), 503, "another node has the address"),
         (Some(dead), 503, "the compactor b does not answer"),
     ] {

@@ -20,7 +20,7 @@ pub(crate) enum GroupCapacityError {
         .bytes / MIB, .bytes_max / MIB, 100.0 * .bytes / .bytes_max, 100.0 * SHARE_MAX
     )]
     Full { group: GroupId, bytes: f64, bytes_max: f64 },
-    #[error("group {0} has not reported its series. Start or upgrade its ingesters, or drain with --force")]
+    #[error("group {0} has not reported its series. Start its ingesters, or drain with --force")]
     Unknown(GroupId),
 }
 
@@ -31,7 +31,7 @@ impl ReplicationReports {
         let gain = |group: GroupId| gains.get(&group).copied().unwrap_or(0);
         let drains = map.drains().map(|(group, _)| group).chain(drained);
         let drains = BTreeSet::from_iter(drains.filter(|group| gain(*group) < 0));
-        // Growth does not wait for reports, which older ingesters never send.
+        // Only a drain waits for reports.
         if !drains.is_empty() {
             if drains.is_subset(&self.forced_drains) {
                 return Ok(());

@@ -22,8 +22,8 @@ pub(crate) struct NodeClocks {
 
 #[derive(Default)]
 struct State {
-    /// The last report of each node, with its offset in milliseconds. Older binaries report no clock.
-    reports: BTreeMap<NodeId, (Instant, Option<i64>)>,
+    /// The last report of each node, with its offset in milliseconds.
+    reports: BTreeMap<NodeId, (Instant, i64)>,
     compared: Option<(Instant, Comparison)>,
 }
 
@@ -44,7 +44,7 @@ impl NodeClocks {
         let now = Instant::now();
         let elapsed_ms = i64::try_from(now.duration_since(self.origin).as_millis()).unwrap_or(i64::MAX);
         let State { reports, compared } = &mut *self.state.lock();
-        reports.insert(node.clone(), (now, (clock_ms != 0).then(|| clock_ms.saturating_sub(elapsed_ms))));
+        reports.insert(node.clone(), (now, clock_ms.saturating_sub(elapsed_ms)));
         compared.take_if(|(at, _)| now.duration_since(*at) >= COMPARISON_INTERVAL);
         let (_, comparison) = compared.get_or_insert_with(|| {
             reports.retain(|_, (at, _)| now.duration_since(*at) < REPORT_AGE_MAX);
@@ -55,15 +55,15 @@ impl NodeClocks {
     }
 }
 
-fn compare(reports: &BTreeMap<NodeId, (Instant, Option<i64>)>, map: &ClusterMap) -> Comparison {
+fn compare(reports: &BTreeMap<NodeId, (Instant, i64)>, map: &ClusterMap) -> Comparison {
     if 2 * reports.len() <= map.nodes().filter(|(_, node)| node.state == NodeState::Up).count() {
         return Comparison { is_pending: true, ..Comparison::default() };
     }
-    let Some(agreed) = agreed(reports.values().filter_map(|(_, offset)| *offset).collect()) else {
+    let Some(agreed) = agreed(reports.values().map(|(_, offset)| *offset).collect()) else {
         return Comparison::default();
     };
     let is_ruler = |id: &NodeId| map.node(id).is_some_and(|node| node.roles.contains(Role::Ruler));
-    let wrong = reports.iter().filter(|(id, (_, offset))| offset.is_some_and(|ms| differs(ms, agreed)) && is_ruler(id));
+    let wrong = reports.iter().filter(|(id, (_, offset))| differs(*offset, agreed) && is_ruler(id));
     let wrong_rulers = wrong.map(|(id, _)| id.as_str().to_owned()).collect();
     Comparison { is_pending: false, agreed_offset_ms: Some(agreed), wrong_rulers }
 }

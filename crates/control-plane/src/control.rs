@@ -112,6 +112,7 @@ fn rejection_status(node: &impl std::fmt::Display, why: &DecisionError) -> Statu
         DecisionError::Rejected(_)
             | DecisionError::Join(_)
             | DecisionError::Namesake(..)
+            | DecisionError::Unsupported(_)
             | DecisionError::Outdated { .. }
     ) {
         tracing::warn!(%node, reason = %why, "a node was refused");
@@ -129,6 +130,7 @@ fn status(why: &DecisionError) -> Status {
         | DecisionError::NotRecovered(_)
         | DecisionError::NotRestored(_)
         | DecisionError::NoCapacity(_)
+        | DecisionError::Unsupported(_)
         | DecisionError::Outdated { .. } => Status::failed_precondition(message),
         DecisionError::Join(_) | DecisionError::Namesake(..) => Status::already_exists(message),
     }
@@ -185,7 +187,6 @@ impl ControlPlane for Control {
         let checked = self.leader.check_held_map(&replica, &joining.address, &joining.binary, held_map, is_ingester);
         checked.map_err(|why| status(&why))?;
         if is_ingester {
-            // Nodes of older versions report nothing, and form groups.
             self.leader.on_ingester_status(&replica, ingester.unwrap_or_default());
         }
         self.leader.join(&joining).await.map_err(|why| rejection_status(&joining.node, &why))?;

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use cluster::{
     Address, BinaryTracker, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, CommandRejection, Drain,
     Feature, Features, GroupId, HeartbeatOutcome, JoinRejection, JoiningNode, Learner, LeaseTimes, Leases, MapVersion,
-    NodeBinary, NodeId, NodeState, NotRecovered, PendingFeature, ReplacementObstacle, Replica, Roles, RuleGroupId,
+    NodeBinary, NodeId, NodeState, NotRecovered, OLDEST_PEER_VERSION, PendingFeature, ReplacementObstacle, Replica,
+    Roles, RuleGroupId,
 };
 use membership::wire::RequestSender;
 use model::DurationMs;
@@ -88,6 +89,8 @@ pub(crate) enum DecisionError {
     NotRestored(#[from] NotRestored),
     #[error(transparent)]
     NoCapacity(#[from] GroupCapacityError),
+    #[error("{0} runs a version before {OLDEST_PEER_VERSION}, which cannot join this cluster: upgrade Narthex there")]
+    Unsupported(String),
     /// The node's binary cannot read all enabled features.
     #[error(
         "this cluster uses {unread}, which the program of {node} does not read: run a newer version of Narthex there"
@@ -305,6 +308,9 @@ impl Leader {
             .await?;
             self.is_founder.store(true, Ordering::Relaxed);
         }
+        for feature in Features::REQUIRED.except(self.map().features()).iter() {
+            self.propose(ClusterCommand::EnableFeature { feature, seen: self.map().version() }).await?;
+        }
         self.hand_over_if_cut_off().await?;
         for command in self.node_states_due() {
             self.propose(command).await?;
@@ -410,7 +416,7 @@ impl Leader {
             // A rejection would stop the node, which may still serve its own cluster.
             return Err(DecisionError::Retry(format!("{} belongs to cluster {}", from.node, held.cluster_id)));
         }
-        // An all-in-one node with a map is also a voter, and restoring needs a feature that waits for all voters.
+        // An all-in-one node with a map is also a voter, and features wait for all voters.
         state.binaries.on_report(from, binary);
         state
             .earlier_maps
@@ -431,9 +437,8 @@ impl Leader {
     /// Takes the next step to replace a member that is lost or drained, if that is possible now.
     async fn continue_replacements(&self) -> Result<(), DecisionError> {
         let map = self.map();
-        let pending = self.pending();
         let now = self.now();
-        match self.with_settled_reports(|reports| reports.next_replacement(&map, &pending, now)).flatten() {
+        match self.with_settled_reports(|reports| reports.next_replacement(&map, now)).flatten() {
             Some(command) => self.replace_member(command).await.map(drop),
             None => Ok(()),
         }
@@ -469,25 +474,16 @@ impl Leader {
         how: Drain,
     ) -> Result<ClusterCommand, DecisionError> {
         self.confirm().await?;
-        let map = self.map();
-        if !map.features().contains(Feature::MemberReplacement) {
-            return Err(CommandRejection::NotEnabled(Feature::MemberReplacement).into());
-        }
-        let command = self.replace_member(cluster::drain_to(&map, node, to, how)?).await?;
+        let command = self.replace_member(cluster::drain_to(&self.map(), node, to, how)?).await?;
         // The drain is recorded after the replacement, because the leader begins to replace a drained member by itself.
         // If the leader fails in between, the operator's request is repeated.
-        if map.features().contains(Feature::Learners) {
-            self.propose(ClusterCommand::DrainNode { node: node.clone(), drains: true }).await?;
-        }
+        self.propose(ClusterCommand::DrainNode { node: node.clone(), drains: true }).await?;
         Ok(command)
     }
 
     /// Lets a drained member stay, or an idle ingester be a spare.
     pub(crate) async fn cancel_drain(&self, node: &NodeId) -> Result<(), DecisionError> {
         self.confirm().await?;
-        if !self.map().features().contains(Feature::Learners) {
-            return Err(CommandRejection::NotEnabled(Feature::Learners).into());
-        }
         let map = self.map();
         if let Some(replica) =
             map.node(node).map(|known| known.replica(node)).filter(|replica| map.is_left_over(replica))
@@ -578,6 +574,10 @@ impl Leader {
         due
     }
 
+    fn downgrade_window(&self) -> Duration {
+        if self.is_founder.load(Ordering::Relaxed) { Duration::ZERO } else { self.downgrade_window }
+    }
+
     /// Enables the next feature that all nodes can read, if there is one.
     async fn enable_feature(&self) -> Result<(), DecisionError> {
         // A voter is being admitted. The next check tries again.
@@ -587,14 +587,11 @@ impl Leader {
         let now = self.now();
         let voters: BTreeSet<NodeId> =
             raft.voters.iter().chain(&raft.learners).filter_map(|peer| NodeId::new(&peer.name)).collect();
-        let window = if self.is_founder.load(Ordering::Relaxed) { Duration::ZERO } else { self.downgrade_window };
         let command = {
             let mut state = self.state.lock();
             let Some(state) = state.as_mut() else { return Ok(()) };
-            state.pending = state.binaries.pending(&map, &voters, window, now);
-            // Scrapers of a new cluster rely on this order, so that they begin with their final targets.
-            let due = state.pending.iter().filter_map(|pending| Some((pending.feature, pending.command(&map)?)));
-            due.min_by_key(|(feature, _)| *feature != Feature::StableTargets).map(|(_, command)| command)
+            state.pending = state.binaries.pending(&map, &voters, self.downgrade_window(), now);
+            state.pending.iter().find_map(|pending| pending.command(&map))
         };
         let Some(command) = command else { return Ok(()) };
         let text = command.to_string();
@@ -618,8 +615,16 @@ impl Leader {
         admitting.map_err(|_| DecisionError::Retry("a feature is being enabled".into()))
     }
 
-    /// Checks that a node or a voter can read all enabled features.
+    /// Checks the binary of a node that joins, or of a new voter. A node that already runs is thrown out only for an unread feature:
+    /// if an upgrade skips a release, the first new leader would stop the whole cluster.
     pub(crate) fn check_binary(&self, node: &str, binary: &NodeBinary) -> Result<(), DecisionError> {
+        if !binary.is_supported() {
+            return Err(DecisionError::Unsupported(node.to_owned()));
+        }
+        self.check_features(node, binary)
+    }
+
+    fn check_features(&self, node: &str, binary: &NodeBinary) -> Result<(), DecisionError> {
         let unread = self.map().features().except(binary.reads);
         if unread.is_empty() { Ok(()) } else { Err(DecisionError::Outdated { node: node.to_owned(), unread }) }
     }
@@ -766,7 +771,7 @@ impl Leader {
         if !metrics.is_leader || self.node.map_age().is_none_or(|age| age >= self.times.lease) {
             return Err(DecisionError::NotLeader(metrics.leader.filter(|_| !metrics.is_leader)));
         }
-        self.check_binary(replica.node.as_str(), binary)?;
+        self.check_features(replica.node.as_str(), binary)?;
         let map = self.map();
         let now = self.now();
         match self.state.lock().as_mut() {

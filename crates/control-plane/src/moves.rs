@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{
-    ClosedRanges, ClusterCommand, ClusterMap, CommandRejection, Drain, Feature, Group, GroupId, HomePlanner,
-    HomesBlocked, HomesReport, MapVersion, MovesBlocked, Replica, is_up, next_forgotten, next_move,
+    ClosedRanges, ClusterCommand, ClusterMap, Drain, Group, GroupId, HomePlanner, HomesBlocked, HomesReport,
+    MapVersion, MovesBlocked, Replica, is_up, next_forgotten, next_move,
 };
 use model::{DurationMs, TenantId, TimestampMs};
 use process::clock;
@@ -60,9 +60,6 @@ impl Leader {
     /// its moves wait.
     pub(crate) async fn drain_group(&self, group: GroupId, how: Option<Drain>) -> Result<(), DecisionError> {
         self.confirm().await?;
-        if !self.map().features().contains(Feature::PartitionMoves) {
-            return Err(CommandRejection::NotEnabled(Feature::PartitionMoves).into());
-        }
         let map = self.map();
         let is_new = map.drains().all(|(draining, _)| draining != group);
         let capacity = self.with_reports(|reports| {
@@ -225,7 +222,7 @@ mod tests {
             }
         }
         let seen = state.map().version();
-        decide(&mut state, &ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen });
+        decide(&mut state, &ClusterCommand::EnableFeature { feature: cluster::Feature::PartitionMoves, seen });
         (state, reports, old)
     }
 
@@ -248,7 +245,8 @@ mod tests {
     #[test]
     fn a_home_begins_when_members_have_stored_it_and_waits_for_no_backlog() {
         let mut cluster = crate::test_cluster::TestCluster::new(1, [0; 4]);
-        cluster.apply(&ClusterCommand::EnableFeature { feature: Feature::Homes, seen: cluster.map().version() });
+        cluster
+            .apply(&ClusterCommand::EnableFeature { feature: cluster::Feature::Homes, seen: cluster.map().version() });
         let step = cluster::HomeStep::Announce(vec![(TenantId::new("t").unwrap(), vec![GroupId(0)])]);
         cluster.apply(&ClusterCommand::ChangeHomes { seen: MapVersion(0), step });
         let map = cluster.map().clone();

@@ -2,8 +2,7 @@
 //!
 //! Each node reports what it cannot reach (`membership/src/reach.rs`). It *stands by* while another node of its role
 //! reaches more: a scraper then counts as down, a ruler gives up its rule groups, and a distributor or querier is not
-//! ready. If all lack the same, nothing moves. Older binaries report nothing, so they neither stand by nor make others
-//! do so.
+//! ready. If all lack the same, nothing moves. A node that reports nothing neither stands by nor makes others do so.
 //!
 //! The leader itself is cut off if more nodes look for it at another ruler than send it heartbeats (`redirects.rs`).
 //! That ruler then leads. More nodes reach it than the old leader, so it does not hand the leadership back. The leader

@@ -1,8 +1,8 @@
 //! The leader's work when an operator lets a group continue that has lost most or all of its disks.
 
 use cluster::{
-    ChangeError, ClusterCommand, CommandRejection, Feature, GenerationNumber, GroupId, Hole, NodeId, RecoveryMode,
-    Replica, RestartStep, continue_from, lost_time, recover_group, restart_group,
+    ChangeError, ClusterCommand, CommandRejection, GenerationNumber, GroupId, Hole, NodeId, RecoveryMode, Replica,
+    RestartStep, continue_from, lost_time, recover_group, restart_group,
 };
 use model::{TimeRange, TimestampMs};
 
@@ -25,9 +25,6 @@ impl Leader {
         how: RecoveryMode,
     ) -> Result<RecoveredGroup, DecisionError> {
         self.confirm().await?;
-        if !self.map().features().contains(Feature::MemberReplacement) {
-            return Err(CommandRejection::NotEnabled(Feature::MemberReplacement).into());
-        }
         if self.with_earlier_maps(|maps, now| maps.was_just_restored(now)) == Some(true) {
             return Err(DecisionError::Retry("the rulers do not know yet which nodes of the restored map run".into()));
         }
@@ -101,7 +98,7 @@ impl Leader {
             None => "it has not reported".to_owned(),
         };
         Err(DecisionError::Retry(format!(
-            "{} has not read from the bucket which ranges are closed, which older versions cannot do ({cause})",
+            "{} has not read from the bucket which ranges are closed ({cause})",
             first.node
         )))
     }

@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::{
-    ClusterCommand, ClusterMap, Feature, Group, GroupId, Incarnation, MapVersion, NodeId, PendingFeature, RecentJoins,
-    ReplacementObstacle, Replacements, Replica, members_to_replace, missing_number, next_growth_among, next_handover,
-    next_replacement,
+    ClusterCommand, ClusterMap, Group, GroupId, Incarnation, MapVersion, NodeId, RecentJoins, ReplacementObstacle,
+    Replacements, Replica, missing_number, next_growth_among, next_handover, next_replacement,
 };
 use model::{TimeRange, TimestampMs};
 use proto::v1;
@@ -72,18 +71,12 @@ impl ReplicationReports {
         reported.is_some_and(|((incarnation, status), node)| *incarnation == node.incarnation && !status.stays_spare)
     }
 
-    /// The next step of a replacement. Records why others wait, and logs new reasons. `pending` are the features that
-    /// are not enabled.
-    pub(crate) fn next_replacement(
-        &mut self,
-        map: &ClusterMap,
-        pending: &[PendingFeature],
-        now: Duration,
-    ) -> Option<ClusterCommand> {
+    /// The next step of a replacement. Records why others wait, and logs new reasons.
+    pub(crate) fn next_replacement(&mut self, map: &ClusterMap, now: Duration) -> Option<ClusterCommand> {
         self.ingesters.retain(|id, _| map.node(id).is_some());
         self.readmitted.retain(|replica| cluster::is_up(map, replica));
         self.map_versions.retain(|of, _| map.node(&of.node).is_some_and(|node| node.incarnation == of.incarnation));
-        let found = self.replacements(map, pending, now);
+        let found = self.replacements(map, now);
         let is_new =
             |reason: &&ReplacementObstacle| !self.blocked.iter().any(|known| known.to_string() == reason.to_string());
         for reason in found.blocked.iter().filter(is_new) {
@@ -93,12 +86,7 @@ impl ReplicationReports {
         found.next
     }
 
-    fn replacements(&self, map: &ClusterMap, pending: &[PendingFeature], now: Duration) -> Replacements {
-        if !map.features().contains(Feature::MemberReplacement) {
-            let needed = |pending: &&PendingFeature| pending.feature == Feature::MemberReplacement;
-            let waits = pending.iter().filter(needed).filter(|_| members_to_replace(map) > 0);
-            return Replacements { next: None, blocked: waits.cloned().map(ReplacementObstacle::NotEnabled).collect() };
-        }
+    fn replacements(&self, map: &ClusterMap, now: Duration) -> Replacements {
         let has_caught_up = |learner: &Replica, member: &Replica| {
             self.status_of(learner)
                 .is_some_and(|status| status.caught_up_with.iter().any(|n| n == member.node.as_str()))
@@ -269,28 +257,11 @@ mod tests {
         {
             state.apply(index, &command);
         }
-        let waiting = |state: &ReplicatedState, missing: &[&str]| {
-            let missing = missing.iter().map(|name| NodeId::new(name).unwrap()).collect();
-            let downgrade_left = Duration::from_secs(90);
-            let pending = [PendingFeature { feature: Feature::MemberReplacement, missing, downgrade_left }];
-            let mut reports = ReplicationReports::default();
-            assert_eq!(reports.next_replacement(state.map(), &pending, Duration::ZERO), None);
-            reports.all(state.map()).waiting.concat()
-        };
-        assert_eq!(waiting(&state, &["x"]), "");
-
         let mut reports = ReplicationReports::default();
         assert_eq!(reports.news(state.map()).in_blocks_before_ms, 0);
         let member = Some(v1::MemberStatus { repaired: true, closed_before_ms: 7, ..Default::default() });
         let replica = Replica { node: node.clone(), incarnation: Incarnation(1) };
         reports.on_report(&replica, v1::IngesterStatus { member, ..Default::default() });
         assert_eq!(reports.news(state.map()).in_blocks_before_ms, 7);
-
-        state.apply(4, &join(2));
-        let feature = "no ingester is replaced: the feature member-replacement";
-        let nodes = "waits for nodes that are silent or run an older version: x, y";
-        assert_eq!(waiting(&state, &["x", "y"]), format!("{feature} {nodes}"));
-        let window = "is enabled within 2 min, when --cluster.downgrade-window has passed";
-        assert_eq!(waiting(&state, &[]), format!("{feature} {window}"));
     }
 }

@@ -10,8 +10,6 @@ use cluster::{
     Incarnation, NodeId, Replica, SingleNode, Zone, next_step,
 };
 use raft::{NoPeers, Options, ProposeError, RaftNode};
-use tokio::sync::watch;
-use tracing::{info, warn};
 
 /// The name of the only node.
 const NODE: &str = "all";
@@ -20,7 +18,6 @@ const PARTITION_COUNT: u32 = 16;
 /// Timeout for the only voter to elect itself and commit.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-const ENABLE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Attempts to enable a feature while the map changes.
 const ATTEMPTS_MAX: usize = 10;
@@ -46,7 +43,7 @@ pub fn replica(incarnation: Incarnation) -> Replica {
 }
 
 /// Opens the Raft group, and changes the cluster map until it has one node with all roles.
-pub async fn open(storage: &Path, incarnation: Incarnation, mut features: Features) -> Result<Arc<RaftNode>, Error> {
+pub async fn open(storage: &Path, incarnation: Incarnation, features: Features) -> Result<Arc<RaftNode>, Error> {
     let name = replica(incarnation).node;
     let address = Address::new("in-process").expect("a valid address");
     let zone = Zone::new("local").expect("a valid zone");
@@ -56,10 +53,7 @@ pub async fn open(storage: &Path, incarnation: Incarnation, mut features: Featur
         node.initialize_single().await.map_err(|e| Error::Start(e.into()))?;
     }
     node.wait_for_recovery(RECOVERY_TIMEOUT).await.map_err(|e| Error::Start(e.into()))?;
-    // No earlier version has used a new directory, so it needs no rollback.
-    if node.map().borrow().groups().is_empty() {
-        features = features.with(Feature::CompactFormats);
-    }
+    let features = features.union(Features::REQUIRED);
     let cluster = ClusterId(rand::random());
     let single =
         SingleNode { cluster, partition_count: PARTITION_COUNT, node: name, zone, address, incarnation, features };
@@ -97,32 +91,12 @@ pub async fn propose(node: &RaftNode, command: ClusterCommand) -> Result<(), Err
     }
 }
 
-/// Enables `features`, then applies a command that needs them. Storing a rule group also enables [`Feature::MoreRules`]
-/// if there are many groups.
-pub async fn propose_with(node: &RaftNode, features: &[Feature], command: ClusterCommand) -> Result<(), Error> {
-    enable(node, features).await?;
+/// Like [`propose`]. Storing a rule group first enables [`Feature::MoreRules`] if there are many groups.
+pub async fn propose_with_features(node: &RaftNode, command: ClusterCommand) -> Result<(), Error> {
     if matches!(command, ClusterCommand::SetRuleGroup(_)) && node.stored_rules().borrow().needs_more_capacity() {
         enable(node, &[Feature::MoreRules]).await?;
     }
     propose(node, command).await
-}
-
-/// Enables the compact formats when this process has run for `downgrade_window`. Ends early when `stop` is true.
-pub async fn compact_after(node: Arc<RaftNode>, downgrade_window: Duration, mut stop: watch::Receiver<bool>) {
-    let feature = Feature::CompactFormats;
-    if node.map().borrow().features().contains(feature) {
-        return;
-    }
-    let seconds = downgrade_window.as_secs();
-    info!(%feature, seconds, "the previous version can open this directory until --cluster.downgrade-window has passed");
-    let mut pause = downgrade_window;
-    while tokio::time::timeout(pause, process::stopped(&mut stop)).await.is_err() {
-        match enable(&node, &[feature]).await {
-            Ok(()) => return info!(%feature, "feature enabled: earlier versions cannot open this directory any more"),
-            Err(error) => warn!(%feature, %error, "cannot enable the feature; trying again"),
-        }
-        pause = ENABLE_RETRY_INTERVAL;
-    }
 }
 
 /// Enables features, after which a version without them cannot read the directory.

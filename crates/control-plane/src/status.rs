@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterMap, Feature, NodeId, RuleGroups, RulerReport};
+use cluster::{ClusterMap, NodeId, RuleGroups, RulerReport};
 use raft::RaftNode;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -87,9 +87,6 @@ impl VoterStatus {
         }
         if map.cluster().is_none() {
             return Vec::new();
-        }
-        if !map.features().contains(Feature::Rules) {
-            return vec!["no rules are evaluated until every node runs a version that supports them".to_owned()];
         }
         let groups = self.node.rule_groups().borrow().clone();
         let own = groups.groups().filter(|(_, group)| group.owner == self.own).count();

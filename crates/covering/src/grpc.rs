@@ -19,7 +19,7 @@ use tonic::{Code, Request, Response, Status};
 use tracing::debug;
 
 use crate::node::Covering;
-use crate::transport::{CoveredPeers, CoveringTransport, JobDigests, ScraperConfirmation, WatchResponse};
+use crate::transport::{CoveredPeers, CoveringTransport, JobDigests, ScraperConfirmation};
 use crate::unwritten::{OldestUnwritten, OnUnwrittenReport, ReportError, UnwrittenCounts, UnwrittenReport};
 
 /// Timeout for the start of a response. A later report would be outdated.
@@ -49,19 +49,14 @@ impl GrpcCoveringTransport {
 }
 
 impl CoveringTransport for GrpcCoveringTransport {
-    fn watch(&self, peer: &NodeId) -> BoxStream<'static, WatchResponse> {
+    fn watch(&self, peer: &NodeId) -> BoxStream<'static, ScraperConfirmation> {
         let Some((mut client, recipient)) = self.connect(peer) else { return stream::empty().boxed() };
         let open = async move {
-            let messages = match client.watch(recipient).await {
-                Ok(response) => response.into_inner(),
-                Err(status) if status.code() == Code::Unimplemented => {
-                    return stream::iter([WatchResponse::Unsupported]).boxed();
-                }
-                Err(_) => return stream::empty().boxed(),
-            };
+            let Ok(response) = client.watch(recipient).await else { return stream::empty().boxed() };
+            let messages = response.into_inner();
             let confirmations = messages.scan(JobDigests::default(), |jobs, message| {
                 let confirmation = message.ok().map(|message| decode(message, jobs));
-                futures::future::ready(confirmation.map(WatchResponse::Confirmed))
+                futures::future::ready(confirmation)
             });
             confirmations.boxed()
         };

@@ -23,7 +23,7 @@ mod watchers;
 pub use cover::{CatchUp, Cover, CoveredTarget};
 pub use grpc::{CoveringService, GrpcCoveringTransport, ScrapeReportsService};
 pub use node::{Covering, CoveringInputs};
-pub use transport::{CoveredPeers, CoveringTransport, JobDigests, ScraperConfirmation, WatchResponse};
+pub use transport::{CoveredPeers, CoveringTransport, JobDigests, ScraperConfirmation};
 pub use unwritten::{
     OldestUnwritten, OnUnwrittenReport, ReportError, UNWRITTEN_AFTER, UNWRITTEN_WAIT_MAX, UnwrittenCounts,
     UnwrittenReport, UnwrittenScrape, UnwrittenScrapes,

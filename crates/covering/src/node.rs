@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::cover::{COVERED_WITHIN, Cover, Silence};
 use crate::peers::{LISTED_AFTER_RETURN, Peers, SILENT_AFTER};
-use crate::transport::{CoveredPeers, CoveringTransport, JobDigests, ScraperConfirmation, WatchResponse};
+use crate::transport::{CoveredPeers, CoveringTransport, JobDigests, ScraperConfirmation};
 use crate::unwritten::UnwrittenScrapes;
 use crate::verdict::covered_since;
 
@@ -27,8 +27,6 @@ const EXIT_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(500);
 /// A stream without a message for this long is opened again. After a broken link, its connection may be dead.
 const STREAM_IDLE_MAX: Duration = Duration::from_secs(3);
-/// The pause before a peer of an earlier version is called again.
-const UNSUPPORTED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// A map older than this may not show failed nodes as down, because there is no Raft leader.
 const MAP_AGE_MAX: Duration = Duration::from_secs(5);
 
@@ -314,31 +312,27 @@ fn rulers_of(map: &ClusterMap) -> BTreeSet<NodeId> {
 }
 
 /// Opens the stream of a peer's confirmations again whenever it fails or is idle.
-fn watch_forever(transport: Arc<dyn CoveringTransport>, peer: NodeId) -> BoxStream<'static, WatchResponse> {
-    let responses =
-        stream::unfold((transport.watch(&peer), CONFIRMATION_INTERVAL), move |(mut responses, mut pause)| {
-            let transport = transport.clone();
-            let peer = peer.clone();
-            async move {
-                loop {
-                    // Cancel-safe because the stream is replaced.
-                    match timeout(STREAM_IDLE_MAX, responses.next()).await.ok().flatten() {
-                        Some(confirmed @ WatchResponse::Confirmed(_)) => {
-                            return Some((confirmed, (responses, CONFIRMATION_INTERVAL)));
-                        }
-                        Some(unsupported @ WatchResponse::Unsupported) => {
-                            return Some((unsupported, (responses, UNSUPPORTED_RETRY_INTERVAL)));
-                        }
-                        None => sleep(std::mem::replace(&mut pause, CONFIRMATION_INTERVAL)).await,
-                    }
-                    responses = transport.watch(&peer);
+fn watch_forever(transport: Arc<dyn CoveringTransport>, peer: NodeId) -> BoxStream<'static, ScraperConfirmation> {
+    let responses = stream::unfold(transport.watch(&peer), move |mut responses| {
+        let transport = transport.clone();
+        let peer = peer.clone();
+        async move {
+            loop {
+                // Cancel-safe because the stream is replaced.
+                if let Ok(Some(confirmation)) = timeout(STREAM_IDLE_MAX, responses.next()).await {
+                    return Some((confirmation, responses));
                 }
+                sleep(CONFIRMATION_INTERVAL).await;
+                responses = transport.watch(&peer);
             }
-        });
+        }
+    });
     responses.boxed()
 }
 
-async fn next_response(streams: &mut BTreeMap<NodeId, BoxStream<'static, WatchResponse>>) -> (NodeId, WatchResponse) {
+async fn next_response(
+    streams: &mut BTreeMap<NodeId, BoxStream<'static, ScraperConfirmation>>,
+) -> (NodeId, ScraperConfirmation) {
     future::poll_fn(|context| {
         for (peer, responses) in streams.iter_mut() {
             if let Poll::Ready(Some(response)) = responses.poll_next_unpin(context) {

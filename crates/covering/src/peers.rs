@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::cover::{Cover, Silence};
-use crate::transport::{CoveredPeers, ScraperConfirmation, WatchResponse};
+use crate::transport::{CoveredPeers, ScraperConfirmation};
 use crate::watchers::watched_by;
 
 /// A peer is silent if it has not confirmed for this long.
@@ -106,15 +106,20 @@ impl Peers {
     }
 
     /// Returns a silence that the caller must report to all other scrapers.
-    pub(crate) fn on_response(&mut self, id: &NodeId, response: WatchResponse, now: Instant) -> Option<Arc<Silence>> {
+    pub(crate) fn on_response(
+        &mut self,
+        id: &NodeId,
+        response: ScraperConfirmation,
+        now: Instant,
+    ) -> Option<Arc<Silence>> {
         let peer = self.followed.get_mut(id)?;
         match (&peer.state, &response) {
-            (PeerState::Confirming { last, .. }, WatchResponse::Confirmed(new)) if last.process != new.process => {
+            (PeerState::Confirming { last, .. }, new) if last.process != new.process => {
                 let last = last.clone();
                 return Some(self.begin_silence(id, last, now));
             }
             // A stream that was opened again repeats the last confirmation.
-            (PeerState::Silent(silent), WatchResponse::Confirmed(new)) if *new == silent.silence.last => return None,
+            (PeerState::Silent(silent), new) if *new == silent.silence.last => return None,
             // The ticks since the last confirmation must be scraped, however soon the peer is back.
             (PeerState::Silent(silent), _) if silent.is_covering && !silent.silence.is_applied() => return None,
             (PeerState::Silent(SilentPeer { silence, .. }), _) => {
@@ -123,10 +128,7 @@ impl Peers {
             }
             (PeerState::Unknown | PeerState::Confirming { .. }, _) => {}
         }
-        peer.state = match response {
-            WatchResponse::Confirmed(last) => PeerState::Confirming { last, deadline: now + SILENT_AFTER },
-            WatchResponse::Unsupported => PeerState::Unknown,
-        };
+        peer.state = PeerState::Confirming { last: response, deadline: now + SILENT_AFTER };
         None
     }
 

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use crate::grpc::CALL_TIMEOUT;
 use crate::{
     CoveredPeers, Covering, CoveringInputs, CoveringTransport, OnUnwrittenReport, ReportError, ScraperConfirmation,
-    UnwrittenCounts, UnwrittenReport, WatchResponse,
+    UnwrittenCounts, UnwrittenReport,
 };
 
 /// Clones share the nodes.
@@ -128,7 +128,7 @@ impl Caller {
 }
 
 impl CoveringTransport for Caller {
-    fn watch(&self, peer: &NodeId) -> BoxStream<'static, WatchResponse> {
+    fn watch(&self, peer: &NodeId) -> BoxStream<'static, ScraperConfirmation> {
         let opened = stream::once(self.clone().reach(peer.clone()));
         let confirmations = opened.flat_map(stream::iter).flat_map(|covering| covering.confirmations());
         let caller = self.clone();
@@ -142,7 +142,7 @@ impl CoveringTransport for Caller {
                 if caller.block_count(&peer) != block_count {
                     std::future::pending::<()>().await;
                 }
-                WatchResponse::Confirmed(one)
+                one
             }
         };
         confirmations.then(deliver).boxed()

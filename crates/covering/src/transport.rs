@@ -29,17 +29,10 @@ pub struct ScraperConfirmation {
     pub jobs: JobDigests,
 }
 
-#[derive(Clone, Debug)]
-pub enum WatchResponse {
-    Confirmed(ScraperConfirmation),
-    /// The peer runs a version without covering. It is alive, but its jobs are unknown.
-    Unsupported,
-}
-
 /// Calls scrapers and rulers.
 pub trait CoveringTransport: Send + Sync + 'static {
     /// Streams the confirmations of `peer`. The stream ends when the connection fails.
-    fn watch(&self, peer: &NodeId) -> BoxStream<'static, WatchResponse>;
+    fn watch(&self, peer: &NodeId) -> BoxStream<'static, ScraperConfirmation>;
 
     /// Ignores failures, because a recipient that misses the report does not count as having covered.
     fn report_silence(&self, recipient: &NodeId, silent: &NodeId, last: &ScraperConfirmation)

@@ -51,13 +51,13 @@ mod tests {
 
     use super::*;
     use crate::test_map::{TestMap, node};
-    use crate::transport::{ScraperConfirmation, WatchResponse};
+    use crate::transport::ScraperConfirmation;
 
     /// Each scraper with the peers that it has covered. Other scrapers hang.
     struct Lists(&'static [(&'static str, &'static str)]);
 
     impl CoveringTransport for Lists {
-        fn watch(&self, _: &NodeId) -> BoxStream<'static, WatchResponse> {
+        fn watch(&self, _: &NodeId) -> BoxStream<'static, ScraperConfirmation> {
             unreachable!("a verdict only lists")
         }
 

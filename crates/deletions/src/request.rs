@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster::{ClusterMap, Deletion, Feature, Features};
+use cluster::{ClusterMap, Deletion};
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
 use storage::{ImportedBlocks, Missing};
 use tenants::Tenants;
@@ -30,8 +30,6 @@ pub enum RequestError {
     PatternsTooLarge,
     #[error("{0}: wait for the compaction of earlier deletions")]
     Memory(#[from] limits::Exceeded),
-    #[error("some node runs a version that shows deleted series; /-/ready of a ruler says which")]
-    NotEnabled,
 }
 
 impl DeletionRequest {
@@ -43,12 +41,10 @@ impl DeletionRequest {
         bytes.filter(|bytes| *bytes <= PATTERN_BYTES_MAX).ok_or(RequestError::PatternsTooLarge)
     }
 
-    /// Returns the entry for the cluster map, or `None` if the range lies in the future. `features` are those that
-    /// will be enabled when the entry is proposed.
+    /// Returns the entry for the cluster map, or `None` if the range lies in the future.
     pub async fn prepare(
         self,
         map: &ClusterMap,
-        features: Features,
         tenants: &Tenants,
         blocks: &dyn ImportedBlocks,
         now: TimestampMs,
@@ -57,14 +53,7 @@ impl DeletionRequest {
         if tenants.are_enabled() {
             check_share(map.deletions(), &deletion)?;
         }
-        if !features.contains(Feature::Compaction) {
-            return Err(RequestError::NotEnabled);
-        }
-        if features.contains(Feature::DatedDeletions) {
-            cover_imports(&mut deletion, blocks).await;
-        } else {
-            deletion.requested = None;
-        }
+        cover_imports(&mut deletion, blocks).await;
         Ok(Some(deletion))
     }
 }

@@ -17,7 +17,6 @@ use replication::manifest::BlockName;
 use replication::replica::ReadReply;
 use role_api::{Member, RpcFuture, Store};
 use storage::{DividedSelection, Missing, PartitionSet, SelectRequest, SelectionSize, SliceBoundary, Task, Tasks};
-use tokio::sync::Notify;
 
 use crate::cluster::FanoutState;
 use crate::few::select_if_few;
@@ -40,16 +39,14 @@ pub(crate) async fn divide(shared: Arc<FanoutState>, request: SelectRequest, siz
     {
         return DividedSelection::Whole { series, reason: "few series match" };
     }
-    let survey = Survey { tenant: request.tenant.clone(), range: request.range, is_unknown: Arc::default() };
+    let survey = Survey { tenant: request.tenant.clone(), range: request.range };
     // Cancel-safe because the selection starts again.
-    let gathered = tokio::select! {
-        gathered = gather(&shared, &survey) => Ok(gathered),
-        () = survey.is_unknown.notified() => Err("the version of an ingester runs no tasks"),
-        () = tokio::time::sleep(TIMEOUT) => Err("a group or store is slow to answer"),
-    };
-    match gathered {
+    match tokio::time::timeout(TIMEOUT, gather(&shared, &survey)).await {
         Ok(gathered) => DividedSelection::Tasks(tasks_of(&shared, &request, gathered)),
-        Err(reason) => DividedSelection::Whole { series: stream::select(shared, request), reason },
+        Err(_) => {
+            let reason = "a group or store is slow to answer";
+            DividedSelection::Whole { series: stream::select(shared, request), reason }
+        }
     }
 }
 
@@ -58,8 +55,6 @@ pub(crate) async fn divide(shared: Arc<FanoutState>, request: SelectRequest, siz
 struct Survey {
     tenant: TenantId,
     range: TimeRange,
-    /// Notified if a member does not support the call.
-    is_unknown: Arc<Notify>,
 }
 
 /// A replica's report on its head. `None` for stores.
@@ -85,12 +80,8 @@ impl FanoutRequest for Survey {
         _: ReplicaCall,
     ) -> RpcFuture<(ReplicaReplies, HeadReply)> {
         let response = member.partitions(entry, self.tenant.clone(), self.range);
-        let is_unknown = self.is_unknown.clone();
         async move {
-            let Some((reply, partitions)) = response.await? else {
-                is_unknown.notify_one();
-                return std::future::pending().await;
-            };
+            let (reply, partitions) = response.await?;
             Ok(((reply.clone(), Vec::new()), Some((reply, partitions))))
         }
         .boxed()

@@ -30,7 +30,7 @@ use storage::{SelectError, SelectRequest, SeriesBatch};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::map_header::NewestMap;
+use crate::map_summary::NewestMap;
 use crate::message_stream::{self, SeriesReader, StreamMessage};
 use crate::record::{WireRecord, decode, encode};
 use crate::{Limits, MESSAGE_BYTES_MAX};
@@ -155,40 +155,12 @@ impl NodeLink {
         let read = async {
             let called = tokio::time::timeout(timeout, call).await.map_err(|_| ReadError::Late)?;
             let response = called?;
-            self.newest_map.record_header(response.metadata());
             let PeerReply { frame, fields } = response.into_inner();
             self.newest_map.record_fields(fields.as_ref());
             let payload = proto::open(frame, MESSAGE_BYTES_MAX)?;
             Ok::<_, ReadError>((decode::<R>(&payload)?, fields.unwrap_or_default()))
         };
         read.await.map_err(|error| self.rpc_error(&error))
-    }
-
-    /// Like [`NodeLink::unary`], for a method that earlier versions lack. Returns `None` for these.
-    async fn unary_if_known<R: WireRecord>(
-        &self,
-        timeout: Duration,
-        call: impl Future<Output = Result<Response<PeerReply>, Status>>,
-    ) -> Result<Option<R>, RpcError> {
-        let mut is_unknown = false;
-        let call = async {
-            let response = call.await;
-            is_unknown = response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented);
-            response
-        };
-        let reply = self.unary(timeout, call).await;
-        if is_unknown { Ok(None) } else { reply.map(Some) }
-    }
-
-    /// Calls a method that responds to several requests at once. Returns no responses if the node lacks the method.
-    async fn many<R: WireRecord>(
-        &self,
-        method: &'static str,
-        timeout: Duration,
-        call: impl Future<Output = Result<Response<PeerReply>, Status>>,
-    ) -> Result<Vec<R>, RpcError> {
-        let call = self.channel.unknown_methods.call(method, Box::pin(call));
-        Ok(self.unary_if_known(timeout, call).await?.unwrap_or_default())
     }
 
     /// The remaining time for a selection, at most that of any stream.
@@ -201,22 +173,6 @@ impl NodeLink {
         left.map_or(self.limits.stream_timeout, |left| left.min(self.limits.stream_timeout))
     }
 
-    /// Like [`NodeLink::stream`], for a method that earlier versions lack. Returns `None` for these.
-    async fn stream_if_known<H: WireRecord>(
-        self: Arc<NodeLink>,
-        timeout: Duration,
-        call: impl Future<Output = Result<Response<Streaming<PeerReply>>, Status>>,
-    ) -> Result<Option<(H, ResponseReader)>, RpcError> {
-        let mut is_unknown = false;
-        let call = async {
-            let response = call.await;
-            is_unknown = response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unimplemented);
-            response
-        };
-        let opened = self.stream(timeout, call).await;
-        if is_unknown { Ok(None) } else { opened.map(Some) }
-    }
-
     /// Calls a method whose response is a stream. Returns its head and the rest.
     async fn stream<H: WireRecord>(
         self: Arc<NodeLink>,
@@ -227,7 +183,6 @@ impl NodeLink {
         let opened = async {
             let called = tokio::time::timeout_at(deadline, call).await.map_err(|_| ReadError::Late)?;
             let response = called?;
-            self.newest_map.record_header(response.metadata());
             Ok(Messages::Stream { stream: Box::new(response.into_inner()), deadline })
         };
         let messages = opened.await.map_err(|error: ReadError| self.rpc_error(&error))?;

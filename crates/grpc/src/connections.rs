@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cluster::{Address, ClusterMap, Feature, Incarnation, MapVersion, NodeId, NodeState, Replica, Role};
+use cluster::{Address, ClusterMap, Incarnation, MapVersion, NodeId, NodeState, Replica, Role};
 use parking_lot::Mutex;
 use proto::{Channel, Dialer};
 use role_api::{
@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::client::{NodeLink, RemoteMember, RemoteRuler, RemoteScraper, RemoteStore, RemoteTaskNode, RemoteUsage};
-use crate::map_header::NewestMap;
+use crate::map_summary::NewestMap;
 use crate::{Limits, Traffic};
 
 /// Maximum number of incarnations of a node that can be called at the same time. After a node lost its data directory,
@@ -231,13 +231,10 @@ impl Stores for Connections {
 }
 
 impl EvaluatingNodes for Connections {
-    fn rulers(&self) -> Option<Vec<(NodeId, Arc<dyn EvaluatingNode>)>> {
+    fn rulers(&self) -> Vec<(NodeId, Arc<dyn EvaluatingNode>)> {
         let map = self.map.borrow().clone();
         let nodes = Connections::up(&map, Role::Ruler);
-        let has_rules = map.features().contains(Feature::Rules);
-        has_rules.then(|| {
-            self.each::<dyn EvaluatingNode>(&map, nodes, |own| own.ruler.clone(), |link| Arc::new(RemoteRuler(link)))
-        })
+        self.each::<dyn EvaluatingNode>(&map, nodes, |own| own.ruler.clone(), |link| Arc::new(RemoteRuler(link)))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Carries the deliveries of alerts. They are not part of the record of an alert, which released versions read.
 //!
-//! A querier requests them with a header. A ruler that knows the header wraps its reply: [`MARK`], then a record of the
-//! deliveries in the order of the alerts, and of the reply that it would have sent otherwise.
+//! A ruler wraps its reply: [`MARK`], then a record of the deliveries in the order of the alerts, and of the status.
+//! Rulers of version 0.9 do that only if the request has a header.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -29,10 +29,6 @@ pub(crate) fn with_header<M>(mut request: Request<M>) -> Request<M> {
     request
 }
 
-pub(crate) fn are_wanted<M>(request: &Request<M>) -> bool {
-    request.metadata().contains_key(HEADER)
-}
-
 pub(crate) fn collect(status: &[RulerStatus]) -> Deliveries {
     let none = Arc::<str>::from("");
     let fields = |alert: &Alert| match alert.delivery.get() {
@@ -45,17 +41,14 @@ pub(crate) fn collect(status: &[RulerStatus]) -> Deliveries {
     alerts(status).map(fields).collect()
 }
 
-pub(crate) fn wrap(deliveries: Option<Deliveries>, reply: Bytes) -> Bytes {
-    match deliveries {
-        Some(deliveries) => Bytes::from([&[MARK], &*encode(&(deliveries, reply))].concat()),
-        None => reply,
-    }
+pub(crate) fn wrap(deliveries: Deliveries, reply: Bytes) -> Bytes {
+    Bytes::from([&[MARK], &*encode(&(deliveries, reply))].concat())
 }
 
 /// The inverse of [`wrap`].
 pub(crate) fn unwrap(pieces: &[Bytes]) -> Result<(Deliveries, Bytes), DecodeError> {
     let reply = Bytes::from(pieces.concat());
-    if reply.first() == Some(&MARK) { decode(&reply.slice(1..)) } else { Ok((Vec::new(), reply)) }
+    decode(&reply.slice(reply.len().min(1)..))
 }
 
 /// The inverse of [`collect`].

@@ -17,7 +17,7 @@ mod entries;
 #[doc(hidden)]
 pub mod fuzzing;
 mod held_alerts;
-mod map_header;
+mod map_summary;
 mod message_stream;
 mod metrics;
 mod narrowed_by;

@@ -1,4 +1,4 @@
-//! Carries [`SelectRequest::narrowed_by`] in the fields of a request. Older nodes ignore it, and return all series.
+//! Carries [`SelectRequest::narrowed_by`] in the fields of a request.
 
 use model::Matcher;
 use proto::v1::RequestFields;
@@ -21,7 +21,7 @@ pub(crate) fn encode_request_fields(requests: &[SelectRequest]) -> RequestFields
 
 /// Adds the matchers in the fields of `call` to its `requests`.
 pub(crate) async fn read(mut call: AdmittedCall, requests: &mut [SelectRequest]) -> Result<AdmittedCall, Status> {
-    let Some(frame) = call.request_fields.as_mut().and_then(|fields| fields.narrowed_by.take()) else {
+    let Some(frame) = call.request_fields.narrowed_by.take() else {
         return Ok(call);
     };
     let (call, lists) = call.decode_matchers::<Vec<Vec<Matcher>>>(proto::open(Some(frame), BYTES_MAX)?).await?;

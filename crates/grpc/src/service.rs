@@ -27,7 +27,7 @@ use role_api::{RpcError, RpcFuture};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
-use tonic::{Extensions, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use crate::MESSAGE_BYTES_MAX;
 use crate::record::{WireRecord, decode, decode_if_quick, encode};
@@ -72,11 +72,9 @@ pub(crate) struct CallGate {
 pub(crate) struct AdmittedCall {
     _permit: OwnedSemaphorePermit,
     deadline: Option<Instant>,
-    /// `None` for a caller up to version 0.6.
-    pub(crate) request_fields: Option<RequestFields>,
+    pub(crate) request_fields: RequestFields,
     /// Sent with the first message of the reply.
     pub(crate) reply_fields: Option<ReplyFields>,
-    pub(crate) reply_headers: MetadataMap,
 }
 
 pub(crate) type ReplyStream = Pin<Box<dyn Stream<Item = Result<PeerReply, Status>> + Send>>;
@@ -104,7 +102,8 @@ impl CallGate {
 
     fn open(&self, request: Request<PeerRequest>) -> Result<(AdmittedCall, Bytes), Status> {
         let (headers, _, PeerRequest { to, frame, fields }) = request.into_parts();
-        let call = AdmittedCall { request_fields: fields, ..self.admit_call(&headers, to.as_ref())? };
+        let call =
+            AdmittedCall { request_fields: fields.unwrap_or_default(), ..self.admit_call(&headers, to.as_ref())? };
         Ok((call, proto::open(frame, MESSAGE_BYTES_MAX)?))
     }
 
@@ -115,9 +114,8 @@ impl CallGate {
         Ok(AdmittedCall {
             _permit: self.permits.clone().try_acquire_owned().map_err(rejected)?,
             deadline: deadline(headers),
-            request_fields: None,
+            request_fields: RequestFields::default(),
             reply_fields: None,
-            reply_headers: MetadataMap::new(),
         })
     }
 }
@@ -149,12 +147,11 @@ impl AdmittedCall {
 
     pub(crate) fn respond<R: WireRecord>(self, response: &R) -> Result<Response<PeerReply>, Status> {
         let payload = encode(response);
-        Ok(Response::from_parts(self.reply_headers, reply(payload, self.reply_fields)?, Extensions::new()))
+        Ok(Response::new(reply(payload, self.reply_fields)?))
     }
 
     /// Returns a stream of messages.
-    pub(crate) fn stream(mut self, messages: impl Stream<Item = Bytes> + Send + 'static) -> Response<ReplyStream> {
-        let headers = std::mem::take(&mut self.reply_headers);
+    pub(crate) fn stream(self, messages: impl Stream<Item = Bytes> + Send + 'static) -> Response<ReplyStream> {
         let state = Some((self, Box::pin(messages)));
         let replies: ReplyStream = Box::pin(unfold(state, |state| async move {
             let (mut call, mut messages) = state?;
@@ -164,7 +161,7 @@ impl AdmittedCall {
                 Err(late) => Some((Err(late), None)),
             }
         }));
-        Response::from_parts(headers, replies, Extensions::new())
+        Response::new(replies)
     }
 }
 

@@ -4,14 +4,10 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use batch::ShortIdBytes;
-use tonic::metadata::MetadataMap;
 
 /// Length of ids in responses to fetches. It is enough for any head and any order of series, because such a response is
 /// large, and is repeated as a whole.
 pub(crate) const FETCHED: ShortIdBytes = ShortIdBytes::new(6);
-
-/// A caller up to version 0.6 requests compact batches in this header of a fetch.
-const HEADER: &str = "narthex-id-bytes";
 
 /// Points for a miss; a hit subtracts one. A further byte costs as much as repeating one push in twenty. Ids grow if
 /// more than one push in this many is repeated.
@@ -43,10 +39,6 @@ impl PushedIdBytes {
         // An update that is lost to a concurrent one does no harm.
         self.points.store(change(self.points.load(Ordering::Relaxed)), Ordering::Relaxed);
     }
-}
-
-pub(crate) fn read_header(headers: &MetadataMap) -> Option<ShortIdBytes> {
-    headers.get(HEADER)?.to_str().ok()?.parse().ok().map(ShortIdBytes::new)
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! A request for series names its windows in a header: `FIRST_END STEP COUNT WIDTH SKELETONS`. The message itself
-//! requests all samples, and older stores return those. So only nodes that can read skeletons get any.
+//! A request for series names its windows in a header: `FIRST_END STEP COUNT WIDTH SKELETONS`. Nodes of
+//! version 0.9 send and expect it there.
 
 use storage::{SkeletonUse, StepWindows, WantedSamples};
 use tonic::metadata::MetadataMap;

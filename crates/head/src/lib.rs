@@ -41,7 +41,7 @@ use std::path::{Path, PathBuf};
 pub use head::{ApplyOutcome, Head, Keep, Limits, Refs, TenantLimits};
 pub use select::{Order, Selection};
 pub use snapshot::{RecoveredState, SnapshotFormat};
-pub use snapshot_files::{SNAPSHOTS_FOLDER, inherit_directory};
+pub use snapshot_files::SNAPSHOTS_FOLDER;
 pub use stats::{HeadStats, TenantStats, ValueCounts};
 pub use usage::{NewSeries, Size, TenantUsage, UsageKey};
 

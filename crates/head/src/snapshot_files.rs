@@ -2,9 +2,6 @@
 //!
 //! They are in `chunks/snapshots/`, so that whatever moves or deletes the chunk files takes the snapshots that refer to
 //! them along. `snapshots/` belongs to the user, whose scripts empty it.
-//!
-//! Earlier versions read `snapshots/` alone, and delete all chunk files if they find nothing there. So in a directory
-//! that such a version has used, each snapshot gets a link in `snapshots/`, until the user removes these links.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,16 +13,7 @@ use crate::Error;
 /// The folder of the snapshots, within the data directory.
 pub const SNAPSHOTS_FOLDER: &str = "chunks/snapshots";
 const EARLIER_FOLDER: &str = "snapshots";
-/// Name of a marker file: the first snapshot needs a link, even if the earlier version left no snapshot.
-const INHERITED: &str = "inherited";
 const KEPT: usize = 2;
-
-/// Notes that an earlier version has used the data directory. To be called before the head is first opened.
-pub fn inherit_directory(disk: &dyn Disk, folder: &Path) -> Result<(), Error> {
-    let folder = folder.join(SNAPSHOTS_FOLDER);
-    let created = disk.create_dir_durably(&folder).and_then(|()| disk.create(&folder.join(INHERITED))?.sync());
-    created.and_then(|()| disk.sync_dir(&folder)).map_err(Error::io("create", &folder))
-}
 
 #[derive(Clone)]
 pub(crate) struct SnapshotFiles {
@@ -53,8 +41,7 @@ impl SnapshotFiles {
         self.list_in(&self.earlier)
     }
 
-    /// Creates the folder, removes unfinished files, and takes over what an earlier version has written, which may
-    /// have run again after this one.
+    /// Creates the folder, removes unfinished files, and takes over what an earlier version has written.
     pub(crate) fn prepare(&self) -> Result<(), Error> {
         for folder in [self.folder.parent().expect("it has two levels"), &self.folder] {
             self.disk.create_dir_durably(folder).map_err(Error::io("create", folder))?;
@@ -75,22 +62,13 @@ impl SnapshotFiles {
         Ok(())
     }
 
-    /// Makes the snapshot that was just renamed to `path` durable, and keeps the newest two. Returns the position of
+    /// Makes the snapshot that was just renamed durable, and keeps the newest two. Returns the position of
     /// the older one.
-    pub(crate) fn commit(&self, path: &Path) -> Result<u64, Error> {
+    pub(crate) fn commit(&self) -> Result<u64, Error> {
         self.disk.sync_dir(&self.folder).map_err(Error::io("sync", &self.folder))?;
-        let inherited = self.folder.join(INHERITED);
-        let earlier = self.list_earlier()?;
-        if !earlier.is_empty() || self.files_in(&self.folder)?.contains(&inherited) {
-            self.disk.create_dir_durably(&self.earlier).map_err(Error::io("create", &self.earlier))?;
-            self.link(path, &self.earlier)?;
-            self.remove(&inherited)?;
-        }
         let all = self.list()?;
         let (old, kept) = all.split_at(all.len().saturating_sub(KEPT));
-        let is_kept = |position: &u64| kept.iter().any(|(kept, _)| kept == position);
-        let old_links = earlier.iter().filter(|(position, _)| !is_kept(position));
-        old_links.chain(old).try_for_each(|(_, path)| self.remove(path))?;
+        self.list_earlier()?.iter().chain(old).try_for_each(|(_, path)| self.remove(path))?;
         Ok(kept.first().map_or(0, |(position, _)| *position))
     }
 
@@ -146,7 +124,7 @@ mod tests {
 
     fn write(disk: &SimDisk, files: &SnapshotFiles, position: u64) {
         put(disk, &files.path(position), "new");
-        files.commit(&files.path(position)).unwrap();
+        files.commit().unwrap();
     }
 
     /// The positions in the own folder, and in that of earlier versions.
@@ -163,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_version_finds_its_snapshots_until_the_user_removes_them() {
+    fn snapshots_of_an_earlier_version_move_out_of_the_folder_of_the_user() {
         let disk = SimDisk::new();
         put_earlier(&disk, 1, "old");
         put_earlier(&disk, 2, "old");
@@ -171,23 +149,9 @@ mod tests {
         let files = open(&disk);
         assert_eq!(positions(&files), [[1, 2], [1, 2]]);
         write(&disk, &files, 3);
-        assert_eq!(positions(&files), [[2, 3], [2, 3]]);
-        let after = SnapshotFiles::new(Arc::new(disk.after_power_loss()), Path::new("/data"));
-        assert!(positions(&after).iter().all(|all| all.ends_with(&[2, 3])));
-        files.list_earlier().unwrap().iter().for_each(|(_, path)| disk.remove(path).unwrap());
-        write(&disk, &files, 4);
-        assert_eq!(positions(&open(&disk)), [vec![3, 4], vec![]]);
+        assert_eq!(positions(&files), [vec![2, 3], vec![]]);
+        assert!(positions(&open(&disk.after_power_loss()))[0].ends_with(&[2, 3]));
         assert_eq!(disk.list(Path::new("/data/snapshots")).unwrap().len(), 1, "files of the user stay");
-    }
-
-    #[test]
-    fn an_earlier_version_without_a_snapshot_gets_links_too() {
-        let disk = SimDisk::new();
-        inherit_directory(&disk, Path::new("/data")).unwrap();
-        let files = open(&disk);
-        write(&disk, &files, 1);
-        write(&disk, &files, 2);
-        assert_eq!(positions(&files), [[1, 2], [1, 2]]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Opens a connection through a SOCKS5 proxy. Source: RFC 1928, and RFC 1929 for passwords.
 //!
-//! The client of hyper-util offers only one way to log in. Go offers both, so a proxy may ignore the password.
+//! No library behaves like Go here. The client of hyper-util offers only one way to log in, so a proxy cannot ignore the
+//! password. `tokio-socks` rejects an empty password, and panics if a proxy requests one that was not offered.
 
 use std::io;
 use std::net::IpAddr;

@@ -10,7 +10,7 @@ pub struct AllInOneNode<'a> {
     /// `up`, `stopping`, `stopped`, `down`, `lost` or `replaced`.
     pub state: &'static str,
     pub version: Option<&'a BinaryVersion>,
-    /// `None` if the node is not up, or runs an older version.
+    /// `None` if the node is not up.
     pub summary: Option<&'a NodeSummary>,
 }
 

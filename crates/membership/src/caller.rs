@@ -167,6 +167,12 @@ impl LeaderCaller {
         self.map.borrow().version().0
     }
 
+    /// The required features that the cluster has not enabled yet.
+    pub(crate) fn missing_features(&self) -> cluster::Features {
+        let map = self.map.borrow();
+        map.cluster().map(|_| cluster::Features::REQUIRED.except(map.features())).unwrap_or_default()
+    }
+
     /// The map that this node has, as requests name it.
     pub(crate) fn held_map(&self) -> Option<proto::v1::HeldMap> {
         let map = self.map.borrow();

@@ -63,7 +63,7 @@ impl ClusterClock {
         self.correction(wall).map(|time| wall - time)
     }
 
-    /// Whether a leader has compared this clock with the others, or cannot do that.
+    /// Whether a leader has compared this clock with the others.
     pub fn is_compared(&self) -> bool {
         self.state.lock().is_compared
     }
@@ -73,7 +73,7 @@ impl ClusterClock {
         self.state.lock().wrong_rulers.iter().any(|wrong| wrong == ruler.as_str())
     }
 
-    /// Takes the reply to a heartbeat that was sent at `sent`. Older leaders send no `clocks`.
+    /// Takes the reply to a heartbeat that was sent at `sent`.
     pub fn on_reply(&self, clocks: Option<Clocks>, sent: Instant) {
         let Clocks { is_pending, time_ms, wrong_rulers } = clocks.unwrap_or_default();
         if is_pending || sent.elapsed() > ROUND_TRIP_MAX {

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::{
-    ClusterCommand, Features, JoiningNode, NodeId, Replica, Roles, RuleGroupId, TenantsNews, TenantsReporter, Zone,
+    ClusterCommand, Features, JoiningNode, NodeId, OLDEST_PEER_VERSION, Replica, Role, Roles, RuleGroupId, TenantsNews,
+    TenantsReporter, Zone,
 };
 use futures::future::BoxFuture;
 use process::task;
@@ -38,6 +39,12 @@ const RULES_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const _: () =
     assert!(3 * RESPONSE_TIMEOUT.as_millis() < CALL_TIMEOUT.as_millis(), "three rulers are asked in one call");
 
+const FEATURE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Explains [`JoinState::AwaitsFeatures`].
+pub const AWAITS_FEATURES: &str = "this node waits for cluster features. They are enabled as soon as a ruler of this \
+    version is the Raft leader, so upgrade the rulers. Or run the previous version here until it has enabled them";
+
 /// Identifies a node and its cluster.
 #[derive(Clone, Debug)]
 pub struct NodeIdentity {
@@ -45,7 +52,7 @@ pub struct NodeIdentity {
     pub cluster: String,
     pub joining: JoiningNode,
     /// The previous zone of a node whose zone label has changed. The node joins with it if the leader rejects the new
-    /// one. That happens if the node has just become a group member, or if the leader runs 0.7 and any group exists.
+    /// one. That happens if the node has just become a group member.
     pub fallback_zone: Option<Zone>,
 }
 
@@ -61,6 +68,8 @@ impl NodeIdentity {
 pub enum JoinState {
     /// The node has not joined yet, or the leader requires it to join again.
     Joining,
+    /// The node sends no heartbeats until the cluster has enabled these features, on which its roles rely.
+    AwaitsFeatures(Features),
     Joined,
     /// The control plane rejects the node, for this reason. The node keeps trying.
     Rejected(String),
@@ -264,8 +273,7 @@ impl Presence {
         self.join_state.clone()
     }
 
-    /// The leader's last report of features that wait for older nodes. `None` if there is none. Older binaries send
-    /// none.
+    /// The leader's last report of features that wait for older nodes. `None` if there is none.
     pub fn upgrade(&self) -> watch::Receiver<Option<Upgrade>> {
         self.upgrade.clone()
     }
@@ -354,7 +362,28 @@ async fn run(
         join(&identity, kind, &caller, &status, &publish, &news).await;
         kind = Join::Repeated;
         heartbeat(&identity, &caller, &status, &publish, &news).await;
+        // Not before the first join, with which rulers that have lost their disks get this node's map.
+        await_features(&identity, &caller, &publish).await;
         publish.send_replace(JoinState::Joining);
+    }
+}
+
+/// The required features that this node waits for. A ruler waits for none: it enables them once it leads.
+fn awaited_features(identity: &NodeIdentity, caller: &LeaderCaller) -> Features {
+    if identity.joining.roles == Roles::one(Role::Ruler) { Features::default() } else { caller.missing_features() }
+}
+
+/// A leader of the last release enables features only after its downgrade window. Until then, its scrapers would
+/// disagree with this one on the owners of targets.
+async fn await_features(identity: &NodeIdentity, caller: &LeaderCaller, publish: &watch::Sender<JoinState>) {
+    while let features = awaited_features(identity, caller)
+        && !features.is_empty()
+    {
+        let waiting = JoinState::AwaitsFeatures(features);
+        if publish.send_replace(waiting.clone()) != waiting {
+            tracing::warn!(%features, "{AWAITS_FEATURES}");
+        }
+        tokio::time::sleep(FEATURE_CHECK_INTERVAL).await;
     }
 }
 
@@ -422,9 +451,7 @@ async fn send_join(caller: &LeaderCaller, request: &JoinRequest) -> Result<JoinR
     reply.await
 }
 
-/// Decodes the leader's news about tenants files. Under an older leader, each node follows its own file.
-fn tenants_news(files: Option<proto::v1::TenantsFiles>) -> TenantsNews {
-    let Some(files) = files else { return TenantsNews { checksums: Vec::new(), are_enabled: Some(false) } };
+fn tenants_news(files: proto::v1::TenantsFiles) -> TenantsNews {
     let are_enabled = (files.are_enabled || files.is_complete).then_some(files.are_enabled);
     TenantsNews { checksums: files.checksums, are_enabled }
 }
@@ -448,6 +475,9 @@ async fn heartbeat(
             RETRY_INTERVAL
         };
         tokio::time::sleep(pause).await;
+        if !awaited_features(identity, caller).is_empty() {
+            return;
+        }
         let map_version = caller.map_version();
         let cluster = cluster.clone();
         let node = Some(node.clone());
@@ -487,6 +517,11 @@ async fn heartbeat(
                 tracing::info!(node = %identity.joining.node, "the control plane asks this node to join again");
                 return;
             }
+            // The oldest supported version is the first that sends this field.
+            Ok(Ok(reply)) if reply.raft_members.is_none() => JoinState::Rejected(format!(
+                "its Raft leader runs a version before {OLDEST_PEER_VERSION}. Upgrade all nodes to \
+                 {OLDEST_PEER_VERSION} first, or stop all of them before you start this version"
+            )),
             Ok(Ok(reply)) => {
                 news.clock.on_reply(reply.clocks, sent);
                 news.upgrade.send_replace(reply.upgrade);
@@ -502,7 +537,7 @@ async fn heartbeat(
                     reach.on_reply(reply.standby);
                 }
                 if let Some(source) = news.tenants.get() {
-                    source.on_news(tenants_news(reply.tenants_files));
+                    source.on_news(tenants_news(reply.tenants_files.unwrap_or_default()));
                 }
                 JoinState::Joined
             }
@@ -522,7 +557,7 @@ async fn heartbeat(
                 }
                 JoinState::Unreachable => tracing::warn!("no ruler answers; continuing with the last cluster map"),
                 JoinState::Joined => tracing::info!("the control plane answers again"),
-                JoinState::Joining => {}
+                JoinState::Joining | JoinState::AwaitsFeatures(_) => {}
             }
         }
     }

@@ -3,7 +3,6 @@
 //! those of all nodes.
 
 mod flags;
-mod legacy;
 mod map_checks;
 mod reports;
 pub(crate) mod work;
@@ -102,7 +101,7 @@ impl ClusterProblems {
         }
     }
 
-    /// Takes the leader's reply to a heartbeat. Older rulers reply without problems.
+    /// Takes the leader's reply to a heartbeat.
     pub(crate) fn on_reply(&self, problems: Vec<v1::Problem>, reached_ingesters: BTreeSet<NodeId>) {
         let mut state = self.view.state.lock();
         state.reached_ingesters = reached_ingesters;
@@ -194,12 +193,8 @@ pub fn decode_problems(messages: Vec<v1::Problem>, now: TimestampMs) -> Vec<List
     let decode = |v1::Problem { name, severity, subject, description, advice, node, age_ms, reporters, facts }| {
         let severity = Severity::from_name(&severity).unwrap_or(Severity::Warning);
         let name = ProblemName::from_name(&name);
-        let facts = match facts {
-            Some(v1::ProblemFacts { group, node, has_fallback, commands }) => {
-                Facts { group, node, has_fallback, commands }
-            }
-            None => legacy::facts_from_texts(&name, &subject, &advice),
-        };
+        let v1::ProblemFacts { group, node: facts_node, has_fallback, commands } = facts.unwrap_or_default();
+        let facts = Facts { group, node: facts_node, has_fallback, commands };
         ListedProblem {
             problem: Problem { name, severity, subject, description, advice, facts }.clipped(),
             node: NodeId::new(&node).map(|_| node),

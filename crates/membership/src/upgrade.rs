@@ -20,7 +20,7 @@ pub fn upgrade(pending: &[PendingFeature]) -> v1::Upgrade {
 }
 
 /// The features for `/api/v1/status/cluster`: those that are enabled, and what the others wait for. `missing` is `null`
-/// if the leader has not reported the feature, for example because its version is older.
+/// if the leader has not reported the feature.
 pub(crate) fn features_as_json(map: &ClusterMap, upgrade: Option<&v1::Upgrade>) -> Value {
     let enabled = map.features().iter().map(|feature| json!({ "name": feature.as_str(), "enabled": true }));
     let reported = upgrade.map_or(&[][..], |upgrade| &upgrade.pending);

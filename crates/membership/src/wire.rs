@@ -37,7 +37,7 @@ pub fn sender(node: Option<v1::Node>) -> Result<RequestSender, Status> {
     Ok(RequestSender { replica, address, binary: binary(node.program) })
 }
 
-/// Decodes the description of a node's or voter's binary. Older binaries send none.
+/// Decodes the description of a node's or voter's binary.
 pub fn binary(message: Option<v1::Program>) -> NodeBinary {
     let decode = |message: v1::Program| NodeBinary {
         version: BinaryVersion::new(&message.version),

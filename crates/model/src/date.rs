@@ -5,7 +5,7 @@
 
 use crate::TimestampMs;
 
-const DAY_MS: i64 = 86_400_000;
+const SECOND_NS: i64 = 1_000_000_000;
 
 /// A time that Go never set.
 pub const NEVER: &str = "0001-01-01T00:00:00Z";
@@ -68,67 +68,108 @@ impl Date {
 
 /// `2023-11-14T22:20:00.25Z`
 pub fn format(at: TimestampMs) -> String {
-    let Date { year, month, day } = Date::from_days(at.0.div_euclid(DAY_MS));
-    let of_day = at.0.rem_euclid(DAY_MS);
-    let hour = of_day / 3_600_000;
-    let minute = of_day / 60_000 % 60;
-    let second = of_day / 1000 % 60;
-    let mut text = format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}");
-    if of_day % 1000 != 0 {
-        text.push_str(format!(".{:03}", of_day % 1000).trim_end_matches('0'));
-    }
-    text.push('Z');
-    text
+    with_fraction(at.0.div_euclid(1000), at.0.rem_euclid(1000) * 1_000_000)
 }
 
-/// Like [`format`], for nanoseconds since the epoch.
+/// Like [`format()`], for nanoseconds since the epoch.
 pub fn format_ns(at: i64) -> String {
-    const SECOND_NS: i64 = 1_000_000_000;
-    let seconds = at.div_euclid(SECOND_NS);
-    let of_second = at.rem_euclid(SECOND_NS);
-    let whole = format(TimestampMs(seconds * 1000));
-    if of_second == 0 {
-        return whole;
-    }
-    let decimals = format!("{of_second:09}");
-    format!("{}.{}Z", whole.trim_end_matches('Z'), decimals.trim_end_matches('0'))
+    with_fraction(at.div_euclid(SECOND_NS), at.rem_euclid(SECOND_NS))
 }
 
-/// Reads what [`format`] writes, of years with four digits; further decimals are cut off. `None` for all else.
+/// Like [`format()`], always with three decimals.
+pub fn format_millis(at: TimestampMs) -> String {
+    with_decimals(at.0.div_euclid(1000), &format!(".{:03}", at.0.rem_euclid(1000)))
+}
+
+/// Like [`format()`], without the fraction.
+pub fn format_seconds(at: TimestampMs) -> String {
+    with_decimals(at.0 / 1000, "")
+}
+
+fn with_fraction(seconds: i64, nanos: i64) -> String {
+    with_decimals(seconds, format!(".{nanos:09}").trim_end_matches('0').trim_end_matches('.'))
+}
+
+fn with_decimals(seconds: i64, decimals: &str) -> String {
+    let Date { year, month, day } = Date::from_days(seconds.div_euclid(86_400));
+    let of_day = seconds.rem_euclid(86_400);
+    format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}{decimals}Z", of_day / 3600, of_day / 60 % 60, of_day % 60)
+}
+
+/// Like [`parse_exact`]. Decimals after the third are cut off.
 pub fn parse(text: &str) -> Option<TimestampMs> {
-    let bytes = text.strip_suffix('Z')?.as_bytes();
-    let whole = bytes.get(..19)?;
-    let fraction = &bytes[19..];
-    let marks = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')];
-    if marks.iter().any(|(at, mark)| whole[*at] != *mark) {
-        return None;
+    parse_exact(text).map(|(seconds, nanos)| TimestampMs(seconds * 1000 + i64::from(nanos / 1_000_000)))
+}
+
+/// Parses like Go's `time.Parse(time.RFC3339Nano, …)`, which accepts an hour of one digit and a comma before the
+/// fraction. Returns seconds since the epoch, and nanoseconds.
+pub fn parse_exact(text: &str) -> Option<(i64, u32)> {
+    let mut rest = text.as_bytes();
+    let year = take(&mut rest, 4)?;
+    expect(&mut rest, b'-')?;
+    let month = take(&mut rest, 2)?;
+    expect(&mut rest, b'-')?;
+    let day = take(&mut rest, 2)?;
+    expect(&mut rest, b'T')?;
+    let hour_digits = if rest.get(1).is_some_and(u8::is_ascii_digit) { 2 } else { 1 };
+    let hour = take(&mut rest, hour_digits)?;
+    expect(&mut rest, b':')?;
+    let minute = take(&mut rest, 2)?;
+    expect(&mut rest, b':')?;
+    let second = take(&mut rest, 2)?;
+    let nanos = take_fraction(&mut rest);
+    let offset = take_zone(&mut rest)?;
+    let date = Date { year, month, day };
+    let valid = (1..=12).contains(&month)
+        && (1..=date.days_in_month()).contains(&day)
+        && hour < 24
+        && minute < 60
+        && second < 60
+        && rest.is_empty();
+    let seconds = date.days() * 86_400 + hour * 3600 + minute * 60 + second - offset;
+    valid.then_some((seconds, nanos))
+}
+
+/// Consumes a number of `len` digits.
+fn take(text: &mut &[u8], len: usize) -> Option<i64> {
+    let (digits, rest) = text.split_at_checked(len)?;
+    *text = rest;
+    digits.iter().try_fold(0, |n, b| b.is_ascii_digit().then(|| n * 10 + i64::from(b - b'0')))
+}
+
+fn expect(text: &mut &[u8], byte: u8) -> Option<()> {
+    let (first, rest) = text.split_first()?;
+    *text = rest;
+    (*first == byte).then_some(())
+}
+
+/// Consumes the fraction after a dot or comma. Digits after the ninth are dropped. Consumes nothing if there is no
+/// digit.
+fn take_fraction(text: &mut &[u8]) -> u32 {
+    let [b'.' | b',', digits @ ..] = *text else { return 0 };
+    let len = digits.iter().take_while(|b| b.is_ascii_digit()).count();
+    if len == 0 {
+        return 0;
     }
-    let year = digits(&whole[..4])?;
-    let month = digits(&whole[5..7])?;
-    let day = digits(&whole[8..10])?;
-    let hour = digits(&whole[11..13])?;
-    let minute = digits(&whole[14..16])?;
-    let second = digits(&whole[17..])?;
-    let is_date = (1..=12).contains(&month) && (1..=31).contains(&day);
-    if !is_date || hour > 23 || minute > 59 || second > 59 {
-        return None;
-    }
-    let ms = match fraction {
-        [] => 0,
-        [b'.', decimals @ ..] if (1..=9).contains(&decimals.len()) && digits(decimals).is_some() => {
-            let mut padded = decimals.to_vec();
-            padded.resize(3, b'0');
-            digits(&padded)?
-        }
+    *text = &digits[len..];
+    let nine = digits[..len].iter().copied().chain(std::iter::repeat(b'0')).take(9);
+    nine.fold(0, |n, b| n * 10 + u32::from(b - b'0'))
+}
+
+/// Consumes `Z` or `+01:00` and returns the offset in seconds. Like Go, accepts 24 hours and 60 minutes.
+fn take_zone(text: &mut &[u8]) -> Option<i64> {
+    let (sign, rest) = text.split_first()?;
+    *text = rest;
+    let sign = match sign {
+        b'Z' => return Some(0),
+        b'+' => 1,
+        b'-' => -1,
         _ => return None,
     };
-    let days = Date { year, month, day }.days();
-    Some(TimestampMs(days * DAY_MS + hour * 3_600_000 + minute * 60_000 + second * 1000 + ms))
-}
-
-/// Parses up to nine digits.
-fn digits(text: &[u8]) -> Option<i64> {
-    text.iter().try_fold(0, |n, b| b.is_ascii_digit().then(|| n * 10 + i64::from(b - b'0')))
+    let hours = take(text, 2)?;
+    expect(text, b':')?;
+    let minutes = take(text, 2)?;
+    (hours <= 24 && minutes <= 60).then_some(sign * (hours * 3600 + minutes * 60))
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ pub mod quote;
 mod sample;
 mod sample_value;
 pub mod scrape_protocol;
+pub mod text;
 mod time;
 pub mod varint;
 

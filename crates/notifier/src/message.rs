@@ -60,9 +60,6 @@ pub(crate) fn ends_of(body: &[u8]) -> Option<Ends> {
     Some(serde_json::from_slice::<Vec<Value>>(body).ok()?.iter().filter_map(end_of).collect())
 }
 
-/// Formats a time as RFC 3339 with milliseconds.
 fn time(at: TimeNs) -> String {
-    let ms = at.to_ms().0;
-    let whole = model::date::format(TimestampMs(ms.div_euclid(1000) * 1000));
-    format!("{}.{:03}Z", whole.trim_end_matches('Z'), ms.rem_euclid(1000))
+    model::date::format_millis(at.to_ms())
 }

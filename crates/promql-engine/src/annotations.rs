@@ -71,22 +71,6 @@ fn position(start: usize, query: &str) -> String {
     format!("{line}:{column}")
 }
 
-/// Formats whole seconds like Go's `time.RFC3339` in UTC.
-fn rfc3339(ms: i64) -> String {
-    let seconds = ms / 1000;
-    let date = super::time::date_of(seconds);
-    let of_day = seconds.rem_euclid(86_400);
-    format!(
-        "{:04}-{:02}-{:02}T{:02}:{:02}:{:02}Z",
-        date.year,
-        date.month,
-        date.day,
-        of_day / 3600,
-        of_day / 60 % 60,
-        of_day % 60
-    )
-}
-
 /// A scalar parameter of a function or aggregation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Parameter {

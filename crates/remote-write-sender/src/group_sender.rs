@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterMap, Replica};
+use cluster::Replica;
 use config::Config;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -24,7 +24,7 @@ use tracing::{info, warn};
 use crate::RemoteWriteSender;
 use crate::positions::EntryId;
 use crate::sender::SampleOrigin;
-use crate::turn::{Marks, SendingProgress, SendingTurn, WalCoverage, awaited_store, merge_sent, turns};
+use crate::turn::{Marks, SendingTurn, WalCoverage, awaited_store, merge_sent, turns};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A member that has sent no status for this long counts as lost.
@@ -39,8 +39,6 @@ const SETTLING_TIME: DurationMs = DurationMs::secs(10);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a stopping member tries to send its final status to its peers.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// A sender of an earlier version is assumed to be at most this far behind.
-const ASSUMED_DELAY: Duration = Duration::from_secs(120);
 /// How long a member whose position is still in its copy leaves the backlog to absent members. By default, they are
 /// replaced after this time.
 const ABSENCE_MAX: Duration = Duration::from_secs(300);
@@ -53,11 +51,8 @@ const PEER_STATUSES_MAX: usize = 64;
 pub trait SenderGroup: Send + Sync + 'static {
     fn membership(&self) -> SenderMembership;
 
-    /// Gives this member's status to a peer, and returns the peer's; `None` if its version has none.
-    fn exchange(&self, peer: &Replica, own: SendingStatus) -> RpcFuture<Option<SendingStatus>>;
-
-    /// The member that sends by the rule of versions without a status. See [`first_member_up`].
-    fn sender_of_earlier_versions(&self) -> Option<Replica>;
+    /// Gives this member's status to a peer, and returns the peer's.
+    fn exchange(&self, peer: &Replica, own: SendingStatus) -> RpcFuture<SendingStatus>;
 }
 
 /// The state of a member.
@@ -122,13 +117,6 @@ impl Statuses {
     }
 }
 
-/// The first member of the group of `own` that is up and filled.
-pub fn first_member_up(map: &ClusterMap, own: &Replica) -> Option<Replica> {
-    let group = map.groups().iter().find(|group| group.newest().position(own).is_some())?;
-    let first = group.newest().members.iter().find(|member| member.filled && cluster::is_up(map, &member.replica));
-    first.map(|member| member.replica.clone())
-}
-
 /// The ingester that sends, as a member of its group.
 pub struct GroupMember {
     pub replica: Replica,
@@ -149,7 +137,7 @@ pub async fn send_for_group(sender: Arc<RemoteWriteSender>, member: GroupMember,
         tokio::select! {
             // Cancel-safe because all branches only wait.
             _ = ticks.tick() => state.tick(),
-            Some((peer, reply)) = state.calls.next() => state.on_reply(peer, reply),
+            Some((peer, reply)) = state.calls.next() => state.on_reply(&peer, reply),
             Ok(()) = config.changed() => {
                 let reloaded = config.borrow_and_update().clone();
                 state.apply(&reloaded);
@@ -157,13 +145,6 @@ pub async fn send_for_group(sender: Arc<RemoteWriteSender>, member: GroupMember,
             () = process::stopped(&mut stopped) => return state.stop().await,
         }
     }
-}
-
-/// The response of a peer.
-enum Reply {
-    Status(SendingStatus),
-    EarlierVersion,
-    Silence,
 }
 
 struct State {
@@ -183,12 +164,11 @@ struct State {
     ticked: Instant,
     /// After a start or a pause, the member sends nothing until it has the status of all peers, or until this time.
     listens_until: Instant,
-    calls: FuturesUnordered<BoxFuture<'static, (Replica, Reply)>>,
+    calls: FuturesUnordered<BoxFuture<'static, (Replica, Option<SendingStatus>)>>,
     /// Peers with a call in progress.
     called: BTreeSet<Replica>,
-    earlier_versions: BTreeSet<Replica>,
     /// Where the WAL ended at recent ticks, oldest first.
-    ends: VecDeque<(Instant, SendingProgress)>,
+    ends: VecDeque<(Instant, Position)>,
     /// The entries that this member sends.
     sending: BTreeSet<EntryId>,
 }
@@ -209,7 +189,6 @@ impl State {
             listens_until: Instant::now() + SILENCE_MAX,
             calls: FuturesUnordered::new(),
             called: BTreeSet::new(),
-            earlier_versions: BTreeSet::new(),
             ends: VecDeque::new(),
             sending: BTreeSet::new(),
         }
@@ -231,9 +210,7 @@ impl State {
             self.listens_until = now + SILENCE_MAX;
         }
         let received = self.member.statuses.recent(&membership.peers);
-        self.earlier_versions
-            .retain(|peer| membership.peers.contains(peer) && received.iter().all(|status| status.member != *peer));
-        let responding = received.len() + self.earlier_versions.len();
+        let responding = received.len();
         if responding == membership.peers.len() {
             self.listens_until = now;
         }
@@ -297,7 +274,6 @@ impl State {
     }
 
     fn decide(&mut self, own: &SendingStatus, received: &[SendingStatus], membership: &SenderMembership) {
-        let assumed = self.assumed_progress();
         let positions = self.sender.positions();
         let mut sending = BTreeSet::new();
         for (id, mut turn) in turns(own, received, &self.pulled) {
@@ -307,12 +283,6 @@ impl State {
             let is_in_copy = positions.iter().any(|saved| saved.id == id && saved.is_in_copy);
             let may_come_back = self.incomplete_since.is_some_and(|since| since.elapsed() < ABSENCE_MAX);
             turn.sends &= !(is_in_copy && may_come_back) || self.sending.contains(&id);
-            if let Some(assumed) = assumed {
-                // A sender of an earlier version knows nothing of this member's backlog.
-                let has_backlog = positions.iter().any(|saved| saved.id == id && saved.next < assumed.next);
-                turn.sends &= has_backlog && self.sending.contains(&id);
-                turn.assumed = Some(assumed);
-            }
             match (self.sending.contains(&id), turn.sends) {
                 (false, true) => info!(url = id.url, "this ingester sends the samples of its group by remote write"),
                 (true, false) => info!(url = id.url, "this ingester leaves remote write to another member"),
@@ -331,51 +301,34 @@ impl State {
         let config = self.member.config.borrow().clone();
         let deadlines = config.remote_write.iter().map(|entry| entry.queue.batch_send_deadline.to_std());
         let delay = BACKLOG_AFTER + deadlines.max().unwrap_or_default();
-        self.ends.push_back((Instant::now(), SendingProgress { since: self.sender.now(), next: end + 1 }));
-        while self.ends.get(1).is_some_and(|(at, _)| at.elapsed() >= ASSUMED_DELAY.max(delay)) {
+        self.ends.push_back((Instant::now(), end));
+        while self.ends.get(1).is_some_and(|(at, _)| at.elapsed() >= delay) {
             self.ends.pop_front();
         }
         // Until `delay` has passed since the start, unsent batches from before the start count as a backlog.
-        let due = self.end_before(delay).unwrap_or(self.ends[0].1).next;
+        let due = self.ends[0].1 + 1;
         let late = self.sender.positions().into_iter().find(|saved| saved.next < due);
         *self.member.statuses.destination_with_backlog.lock() = late.map(|saved| saved.id.url);
     }
 
-    /// Where the WAL ended this long ago; `None` if the member started later.
-    fn end_before(&self, age: Duration) -> Option<SendingProgress> {
-        let older = self.ends.partition_point(|(at, _)| at.elapsed() >= age);
-        Some(self.ends[older.checked_sub(1)?].1)
-    }
-
-    /// How far a member of an earlier version has probably sent; `None` if none sends.
-    fn assumed_progress(&self) -> Option<SendingProgress> {
-        self.member.group.sender_of_earlier_versions().filter(|sender| self.earlier_versions.contains(sender))?;
-        let (_, oldest) = *self.ends.front()?;
-        Some(self.end_before(ASSUMED_DELAY).unwrap_or(SendingProgress { next: 0, ..oldest }))
-    }
-
-    fn call(&self, peer: Replica, own: SendingStatus, limit: Duration) -> BoxFuture<'static, (Replica, Reply)> {
+    fn call(
+        &self,
+        peer: Replica,
+        own: SendingStatus,
+        limit: Duration,
+    ) -> BoxFuture<'static, (Replica, Option<SendingStatus>)> {
         let response = timeout(limit, self.member.group.exchange(&peer, own));
         async move {
-            let reply = match response.await {
-                Ok(Ok(Some(status))) if status.member == peer => Reply::Status(status),
-                Ok(Ok(None)) => Reply::EarlierVersion,
-                _ => Reply::Silence,
-            };
-            (peer, reply)
+            let status = response.await.ok().and_then(Result::ok).filter(|status| status.member == peer);
+            (peer, status)
         }
         .boxed()
     }
 
-    fn on_reply(&mut self, peer: Replica, reply: Reply) {
-        self.called.remove(&peer);
-        match reply {
-            Reply::Status(status) => self.member.statuses.record_status(status),
-            Reply::EarlierVersion => {
-                self.member.statuses.received.lock().remove(&peer);
-                self.earlier_versions.insert(peer);
-            }
-            Reply::Silence => {}
+    fn on_reply(&mut self, peer: &Replica, status: Option<SendingStatus>) {
+        self.called.remove(peer);
+        if let Some(status) = status {
+            self.member.statuses.record_status(status);
         }
     }
 

@@ -18,7 +18,7 @@ mod standby;
 mod transport;
 mod turn;
 
-pub use group_sender::{GroupMember, SenderGroup, SenderMembership, Statuses, first_member_up, send_for_group};
+pub use group_sender::{GroupMember, SenderGroup, SenderMembership, Statuses, send_for_group};
 pub use metrics::SenderMetrics;
 pub use sample_wal::{BatchName, PeerPosition, SampleWal, WalBatches};
 pub use sender::{Dependencies, EntryRejection, Options, RemoteWriteSender};

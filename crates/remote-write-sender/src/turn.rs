@@ -31,8 +31,6 @@ pub(crate) struct SendingTurn {
     pub(crate) gained_at: Option<TimestampMs>,
     /// How far this member's WAL is done, as other members report it.
     pub(crate) reports: Vec<SendingProgress>,
-    /// Set while a member of an earlier version sends, which reports nothing: how far it has probably come.
-    pub(crate) assumed: Option<SendingProgress>,
     /// If this member's WAL has a copy, the copy ends here at the latest.
     pub(crate) copy_end: Position,
     /// The number of shards of another member that sends, or 0.
@@ -78,10 +76,6 @@ impl SendingTurn {
             if report.next >= own.next {
                 (own.since, own.next) = (report.since.0, report.next);
             }
-        }
-        if let Some(assumed) = self.assumed.filter(|assumed| assumed.next > own.next) {
-            // Once the sender is upgraded, its earlier `since` lets it send its backlog.
-            (own.since, own.next) = (own.since.max(assumed.since.0), assumed.next);
         }
     }
 }

@@ -26,7 +26,7 @@ pub struct Voucher {
     pub reply: ReadReply,
     /// The content of the member's WAL after the requested position. `None` if that part is truncated.
     pub holds: Option<Vec<PositionContent>>,
-    /// `None` from a member up to version 0.6, which lists all or nothing.
+    /// `None` without a list.
     pub page: Option<VoucherExtent>,
 }
 

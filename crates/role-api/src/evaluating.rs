@@ -66,6 +66,6 @@ pub trait EvaluatingNode: Send + Sync + 'static {
 
 /// Finds the rulers of a cluster.
 pub trait EvaluatingNodes: Send + Sync + 'static {
-    /// Returns the rulers that are up, with their names. `None` while some nodes run a version without rules.
-    fn rulers(&self) -> Option<Vec<(NodeId, Arc<dyn EvaluatingNode>)>>;
+    /// Returns the rulers that are up, with their names.
+    fn rulers(&self) -> Vec<(NodeId, Arc<dyn EvaluatingNode>)>;
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use batch::{Batch, SeriesIndex};
-use cluster::{ClusterMap, Feature, Group, GroupId, MapVersion, Replica as ReplicaId};
+use cluster::{ClusterMap, Group, GroupId, MapVersion, Replica as ReplicaId};
 use futures::stream::BoxStream;
 use model::{ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
 use replication::alone::Voucher;
@@ -166,14 +166,14 @@ pub trait Member: Send + Sync + 'static {
     /// Vouches for a peer that holds this replica's WAL up to the position `after`.
     fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> RpcFuture<Voucher>;
 
-    /// Returns what has changed, for the result cache. `None` if the member's version does not support that.
+    /// Returns what has changed, for the result cache. `None` if the member keeps no record of changes.
     fn changes(&self, _entry: GroupEntry, _request: ChangesRequest) -> RpcFuture<Option<ChangesReply>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Exchanges the progress of `remote_write`. `None` if the member's version does not report that.
-    fn sending(&self, _status: SendingStatus) -> RpcFuture<Option<SendingStatus>> {
-        Box::pin(std::future::ready(Ok(None)))
+    /// Exchanges the progress of `remote_write`.
+    fn sending(&self, _status: SendingStatus) -> RpcFuture<SendingStatus> {
+        Box::pin(std::future::ready(Err(crate::RpcError("this member sends for no group".to_owned()))))
     }
 
     /// The last time that writes were accepted before an outage, while the member keeps ranges open for its backlog.
@@ -184,15 +184,14 @@ pub trait Member: Send + Sync + 'static {
     /// Returns label names or label values.
     fn labels(&self, entry: GroupEntry, request: LabelRequest) -> RpcFuture<LabelReply>;
 
-    /// Returns the partitions of which the head may have samples in the range. `None` if the member's version does not
-    /// report them.
+    /// Returns the partitions of which the head may have samples in the range.
     fn partitions(
         &self,
         _entry: GroupEntry,
         _tenant: TenantId,
         _range: TimeRange,
-    ) -> RpcFuture<Option<(ReadReply, PartitionSet)>> {
-        Box::pin(std::future::ready(Ok(None)))
+    ) -> RpcFuture<(ReadReply, PartitionSet)> {
+        Box::pin(std::future::ready(Err(crate::RpcError("this member reports no partitions".to_owned()))))
     }
 
     /// Returns the exemplars of series that match one of the sets of matchers.
@@ -269,7 +268,7 @@ pub fn groups_to_read(map: &ClusterMap) -> impl Iterator<Item = &Group> {
 /// The groups that own no partitions, but can get some with the next version of the map (`cluster::next_move`). So they
 /// may have samples, if this map is outdated.
 pub fn new_groups(map: &ClusterMap) -> impl Iterator<Item = &Group> {
-    let can_move = map.features().contains(Feature::PartitionMoves) && map.unplaced().next().is_none();
+    let can_move = map.unplaced().next().is_none();
     let with_samples = map.groups_with_samples().map(Group::id);
     let others: BTreeSet<GroupId> = with_samples.chain(map.drains().map(|(group, _)| group)).collect();
     let is_complete =

@@ -104,7 +104,7 @@ pub trait Store: Send + Sync + 'static {
     /// Lists the blocks in a time range.
     fn index(&self, tenant: TenantId, range: TimeRange) -> RpcFuture<TenantBlockIndex>;
 
-    /// Describes those of the blocks that the store has listed. A store of an earlier version describes none.
+    /// Describes those of the blocks that the store has listed.
     fn describe(&self, _blocks: Vec<BlockName>) -> RpcFuture<Vec<(BlockName, BlockOutline)>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }

@@ -9,8 +9,8 @@ use crate::RpcFuture;
 
 /// A node that evaluates queries.
 pub trait UsageNode: Send + Sync + 'static {
-    /// Merges the changes of the caller's table, and returns its own. `None` from a version that records nothing.
-    fn exchange(&self, request: Bytes) -> RpcFuture<Option<Bytes>>;
+    /// Merges the changes of the caller's table, and returns its own.
+    fn exchange(&self, request: Bytes) -> RpcFuture<Bytes>;
 }
 
 /// Finds the queriers and rulers of a cluster.

@@ -141,7 +141,6 @@ impl ClusterGroups {
             let applied_map_version = self.ruler.control_plane.applied_map_version();
             let groups = rule_groups.borrow_and_update().clone();
             let observed = map.borrow_and_update().clone();
-            let is_enabled = observed.features().contains(Feature::Rules);
             let is_current = self.ruler.control_plane.is_current();
             if !is_current {
                 connected_at = runner.now();
@@ -162,7 +161,7 @@ impl ClusterGroups {
             // Until the Raft log has this ruler's failure, `groups` shows the terms that the failure has ended.
             let is_up = is_listed_up && applied_map_version >= last_down_version;
             // A ruler takes no group before it knows whether its clock is right.
-            let is_ready = is_enabled && !is_paused && self.ruler.clock.is_compared();
+            let is_ready = !is_paused && self.ruler.clock.is_compared();
             if let Some(defined) = defined.filter(|defined| is_ready && !self.lacks_tenants(defined)) {
                 let state = (groups.version(), is_up);
                 let is_same = |(old, old_state): &(_, (u64, bool))| Arc::ptr_eq(old, &defined) && *old_state == state;
@@ -272,8 +271,7 @@ impl ClusterGroups {
     pub async fn hand_over(&self) {
         self.commits.flush().await;
         let defined = self.definitions.borrow().clone();
-        let is_enabled = self.ruler.map.borrow().features().contains(Feature::Rules);
-        if let Some(defined) = defined.filter(|defined| is_enabled && !self.lacks_tenants(defined)) {
+        if let Some(defined) = defined.filter(|defined| !self.lacks_tenants(defined)) {
             let report = RulerReport { is_leaving: true, ..self.report(&defined) };
             // Cancel-safe because the control plane can commit the report or not.
             drop(timeout(STOP_TIMEOUT, self.send(report)).await);
@@ -372,7 +370,7 @@ fn digest(groups: &[GroupDefinition]) -> u64 {
         add(&group.file);
         add(&group.name);
         add(&format!("{:?}", (group.interval, group.query_offset, group.limit, group.rules.len())));
-        // Other groups keep the digest that earlier versions compute.
+        // Other groups have the same digest in every version.
         if group.is_federated() || group.is_aligned {
             let sources = Vec::from_iter(group.source_tenants.iter().map(TenantId::as_str));
             add(&format!("{:?}", (sources, group.is_aligned)));

@@ -325,7 +325,7 @@ impl SenderOutage {
 }
 
 fn nodes_up(reports: &Reports) -> BTreeSet<&NodeId> {
-    let up = reports.iter().filter(|(_, report)| matches!(report, Ok(_) | Err(ReceiverFetchError::OldVersion)));
+    let up = reports.iter().filter(|(_, report)| report.is_ok());
     up.map(|(node, _)| node).collect()
 }
 

@@ -115,7 +115,6 @@ pub(crate) fn notifications_fail(AlertmanagerFailure { url, error, has_fallback 
             "Give the Alertmanager more CPU, or find the rule with too many alerts.",
         ),
     };
-    // Nodes of earlier versions look for this sentence.
     let advice = if has_fallback { format!("Another Alertmanager works. {advice}") } else { advice.to_owned() };
     let mut problem = Problem::critical(ProblemName::NotificationsFailing, url, description, advice);
     problem.facts.has_fallback = has_fallback;

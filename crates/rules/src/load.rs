@@ -75,7 +75,7 @@ pub fn load_group(
     options: &LoadOptions,
 ) -> Result<(GroupDefinition, String), Vec<RuleFileError>> {
     let group = with_checks(options, &|_| true, |checks| parse_rule_group(namespace, text, checks))?;
-    let stored = group.to_stored();
+    let stored = group.to_yaml();
     Ok((group_of(namespace, group, options), stored))
 }
 

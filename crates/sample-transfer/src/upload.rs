@@ -66,9 +66,8 @@ impl Connection {
 /// for uploads.
 pub fn upload_limits(connection: &Connection) -> Result<UploadLimits, Error> {
     let limits = get(connection, "/api/v1/upload/limits", "block_bytes_max")?;
-    // An earlier version only reports whether it accepts Parquet blocks. A later one accepts all formats that this one
-    // knows.
-    let version_max = limits["block_version_max"].as_u64().unwrap_or(if limits["parquet"] == true { 2 } else { 1 });
+    // A later version accepts all formats that this one knows.
+    let version_max = limits["block_version_max"].as_u64().unwrap_or(1);
     let format_max = Format::ALL.into_iter().rfind(|format| u64::from(format.version()) <= version_max);
     Ok(UploadLimits {
         retention: limits["retention_ms"].as_i64().map(DurationMs),
@@ -78,8 +77,7 @@ pub fn upload_limits(connection: &Connection) -> Result<UploadLimits, Error> {
     })
 }
 
-/// The selectors of `retention_by_series` with their retention, and last an empty one for all other series. An earlier
-/// version lists none.
+/// The selectors of `retention_by_series` with their retention, and last an empty one for all other series.
 pub fn series_retentions(connection: &Connection) -> Result<Vec<(String, Option<DurationMs>)>, Error> {
     let limits = get(connection, "/api/v1/upload/limits", "block_bytes_max")?;
     let read =

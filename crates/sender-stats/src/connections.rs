@@ -135,13 +135,13 @@ mod tests {
         let [a, b, c] = ["a", "b", "c"].map(|name| NodeId::new(name).unwrap());
         let mut all = TenantConnections::default();
         all.add(&a, Ok(vec![row("x", 10.0, 500_000), row("z", 1.0, 7)]));
-        all.add(&b, Err(ReceiverFetchError::OldVersion));
+        all.add(&b, Err(ReceiverFetchError::Down));
         all.add(&c, Ok(vec![row("y", 20.0, 500_000), row("z", 2.0, 500_000)]));
         let sorted = all.worst_first();
         let found = sorted.iter().map(|c| (&*c.address, c.samples_per_second, c.rejections["memory"], c.nodes.len()));
         assert_eq!(Vec::from_iter(found), [("z", 3.0, 4, 2), ("y", 20.0, 2, 1), ("x", 10.0, 2, 1)]);
         assert_eq!(sorted[0].idle, DurationMs(7));
-        assert_eq!(all.warnings, ["the connections of b are missing: it runs an older version"]);
+        assert_eq!(all.warnings, ["the connections of b are missing: it is down"]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use proto::Channel;
 use proto::v1::receiver_client::ReceiverClient;
 use proto::v1::{ConnectionsRequest, SenderConnection, WritesRequest};
 use tokio::sync::watch;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use crate::service::decode_report;
 use crate::{TenantConnections, WriteReport, WriteTable};
@@ -45,8 +45,6 @@ pub struct ReceiverPeers {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReceiverFetchError {
-    #[error("it runs an older version")]
-    OldVersion,
     /// The cluster map shows the node as down, so it was not called.
     #[error("it is down")]
     Down,
@@ -144,7 +142,6 @@ impl ReceiverPeers {
 async fn reply<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, ReceiverFetchError> {
     match tokio::time::timeout(TIMEOUT, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ReceiverFetchError::OldVersion),
         Ok(Err(status)) => Err(ReceiverFetchError::Failed(status.message().to_owned())),
         Err(_) => Err(ReceiverFetchError::Failed("timeout".to_owned())),
     }

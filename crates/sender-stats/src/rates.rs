@@ -57,7 +57,10 @@ mod tests {
     #[test]
     fn a_node_without_a_report_keeps_its_share_unless_it_is_down() {
         let tenant = TenantId::anonymous();
-        assert_eq!(available(&tenant, 900.0, &[Err(ReceiverFetchError::OldVersion), Ok(WriteReport::new())]), 600.0);
+        assert_eq!(
+            available(&tenant, 900.0, &[Err(ReceiverFetchError::Failed(String::new())), Ok(WriteReport::new())]),
+            600.0
+        );
         assert_eq!(
             available(&tenant, 900.0, &[Err(ReceiverFetchError::Failed(String::new())), Err(ReceiverFetchError::Down)]),
             450.0

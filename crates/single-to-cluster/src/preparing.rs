@@ -94,7 +94,7 @@ async fn store(
     if has_local_blocks {
         removable.push("bucket".to_owned());
     }
-    let features = Features::from_bits(map.features().bits() | Features::AUTOMATIC.bits()).with(Feature::Takeover);
+    let features = map.features().union(Features::AUTOMATIC).with(Feature::Takeover);
     let record = Record { cluster, removable, log_end: wal_end(storage) };
     Ok((record, Remainder { state, alerts, features, stored_at: clock::now() }))
 }

@@ -50,7 +50,7 @@ pub fn targets(text: &str) -> Result<TargetsSnapshot, ReadError> {
     Ok(snapshot)
 }
 
-/// Reads a member that released scrapers do not send.
+/// Reads a member that is left out if it is empty.
 fn optional<'a, T: Deserialize<'a> + Default>(
     of: &'a Map<String, Value>,
     member: &'static str,

@@ -27,7 +27,7 @@ pub enum ScraperRequest {
     Metadata(Option<String>),
     /// `targets/relabel_steps`, for the rules of a scrape pool. The caller computes the steps.
     RelabelRules(String),
-    /// `next_scrape`, with the request as JSON. Scrapers up to version 0.5 reject it.
+    /// `next_scrape`, with the request as JSON.
     NextScrape(NextScrapeRequest),
 }
 

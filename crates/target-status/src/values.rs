@@ -80,7 +80,7 @@ pub struct TargetsSnapshot {
     pub dropped: Vec<DroppedTarget>,
     /// Number of dropped targets for every pool.
     pub dropped_counts: BTreeMap<String, u64>,
-    /// The status of each pool's job. Scrapers up to version 0.5 report none.
+    /// The status of each pool's job.
     pub jobs: BTreeMap<String, JobStatus>,
 }
 

@@ -148,14 +148,12 @@ async fn a_replica_for_which_no_peer_vouches_leaves_the_task_to_another() {
 }
 
 #[tokio::test]
-async fn the_querier_runs_what_nodes_reject_or_do_not_know() {
+async fn the_querier_runs_what_nodes_reject() {
     let fake = Fake::start(1);
     let evaluator = evaluator(&fake);
     fake.world().rejection = Some("busy");
     assert_eq!(check(&evaluator).await, [["busy"; 2]]);
     assert_eq!(fake.world().calls["run"], 4, "two replicas of each group");
-    fake.world().is_released = true;
-    assert_eq!(check(&evaluator).await, [["the version of an ingester runs no tasks"]]);
 }
 
 #[tokio::test]

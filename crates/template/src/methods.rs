@@ -2,7 +2,7 @@
 
 use promql::{format_histogram, test_expression};
 
-use crate::time::{self, MONTHS, SECOND, Time, WEEKDAYS};
+use crate::time::{MONTHS, SECOND, Time, WEEKDAYS};
 use crate::value::{Type, Value};
 
 /// A method of a value.
@@ -21,7 +21,7 @@ pub(crate) fn string(value: &Value) -> Option<String> {
         known.map_or_else(|| format!("%!{type_name}({index})"), |name| (*name).to_owned())
     };
     Some(match value {
-        Value::Int(Type::Duration, ns) => time::duration_string(*ns),
+        Value::Int(Type::Duration, ns) => model::text::go_duration(*ns),
         Value::Int(Type::Month, n) => name(&MONTHS, n - 1, "Month"),
         Value::Int(Type::Weekday, n) => name(&WEEKDAYS, *n, "Weekday"),
         Value::Time(time) => time.string(),

@@ -274,25 +274,3 @@ fn token(layout: &str) -> Option<(Token, usize)> {
     let goes_on = layout.as_bytes().get(text.len()).is_some_and(u8::is_ascii_lowercase);
     (!(goes_on && matches!(*text, "Jan" | "Mon"))).then_some((*token, text.len()))
 }
-
-/// Formats like Go's `Duration.String`, such as `1h1m1.5s`.
-pub(crate) fn duration_string(ns: i64) -> String {
-    let sign = if ns < 0 { "-" } else { "" };
-    let ns = ns.unsigned_abs();
-    let fraction = |n: u64, unit: u64| {
-        let digits = format!("{:0width$}", n % unit, width = unit.ilog10() as usize);
-        let digits = digits.trim_end_matches('0');
-        if unit == 1 || digits.is_empty() { (n / unit).to_string() } else { format!("{}.{digits}", n / unit) }
-    };
-    let minutes = ns / 60_000_000_000;
-    let rest = ns % 60_000_000_000;
-    match ns {
-        0 => "0s".to_owned(),
-        1..1_000 => format!("{sign}{ns}ns"),
-        1_000..1_000_000 => format!("{sign}{}µs", fraction(ns, 1_000)),
-        1_000_000..1_000_000_000 => format!("{sign}{}ms", fraction(ns, 1_000_000)),
-        _ if minutes == 0 => format!("{sign}{}s", fraction(rest, 1_000_000_000)),
-        _ if minutes < 60 => format!("{sign}{minutes}m{}s", fraction(rest, 1_000_000_000)),
-        _ => format!("{sign}{}h{}m{}s", minutes / 60, minutes % 60, fraction(rest, 1_000_000_000)),
-    }
-}

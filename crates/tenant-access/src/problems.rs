@@ -1,10 +1,9 @@
 //! Reports problems with the tenants file.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster::{Feature, Features, TenantsReporter};
+use cluster::{Features, TenantsReporter};
 use health::{Problem, ProblemName, ProblemRegistry};
 
 use crate::Access;
@@ -75,11 +74,7 @@ fn problems(access: &Access) -> Vec<Problem> {
         Problem::critical(ProblemName::TenantsFileMissing, "", description, advice)
     });
     let enabled = access.0.map.get().map_or(Features::ALL, |map| map.borrow().features());
-    let mut needed = access.report().wanted;
-    if access.0.has_peers.load(Ordering::Relaxed) && file.tenants.keys().any(|id| file.limits(id).max_series.is_some())
-    {
-        needed = needed.with(Feature::SeriesLimits);
-    }
+    let needed = access.report().wanted;
     let waiting = needed.except(enabled);
     let waiting = (!waiting.is_empty()).then(|| {
         let description = format!("The tenants file needs features that the cluster has not enabled yet: {waiting}.");

@@ -488,14 +488,6 @@ async fn a_switched_off_node_starts_without_a_leader() {
 }
 
 #[tokio::test]
-async fn max_series_says_that_it_waits_for_its_feature() {
-    let node = Node::on("defaults: {max_series: 5}");
-    assert!(node.process.health.own(TimestampMs(0))[0].problem.description.contains("series-limits"));
-    node.map.send_replace(map(&[Feature::SeriesLimits, Feature::Tenants]));
-    assert!(node.problems().is_empty());
-}
-
-#[tokio::test]
 async fn a_tenant_that_is_named_like_a_key_loads_with_a_warning() {
     for key in ["defaults: {max_series: 5}", "ha_pairs:"] {
         let node = Node::new(Some(&format!("{}  {key}\n", file(""))), map(&Feature::ALL));

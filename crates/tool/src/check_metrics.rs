@@ -152,5 +152,5 @@ fn print_counts(mut counts: Vec<(&str, usize)>, console: &mut Console<'_>) -> io
         rows.push([name.to_owned(), count.to_string(), format!("{percentage:.2}%")]);
     }
     rows.push(["Total".to_owned(), total.to_string(), "100%".to_owned()]);
-    crate::console::write_table(&rows, console.out)
+    console.out.write_all(model::text::Columns { gap: 4, width_min: 0, pads_last: true }.table(&rows).as_bytes())
 }

@@ -36,21 +36,3 @@ impl CommandOutcome {
         }
     }
 }
-
-/// Writes a table. Columns are as wide as necessary, with four spaces between them.
-pub(crate) fn write_table<const N: usize>(rows: &[[String; N]], out: &mut dyn Write) -> io::Result<()> {
-    const GAP: usize = 4;
-    let mut widths = [0; N];
-    for row in rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count() + GAP);
-        }
-    }
-    for row in rows {
-        for (width, cell) in widths.iter().zip(row) {
-            write!(out, "{cell:width$}")?;
-        }
-        writeln!(out)?;
-    }
-    Ok(())
-}

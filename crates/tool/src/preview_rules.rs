@@ -169,7 +169,7 @@ impl PreviewRules {
             interval,
             query_offset: group.query_offset,
             source_tenants: group.source_tenants.clone(),
-            // Previews are always aligned, and older servers reject the key.
+            // Previews are always aligned.
             is_aligned: false,
             limit,
             labels: BTreeMap::new(),
@@ -208,15 +208,9 @@ impl PreviewRules {
             fields.push(("limit", "1".to_owned()));
         }
         let lacks_route = |problem: &str| problem.starts_with("client_error: client error: 404");
-        let mut responded = query::post(&self.url, "/api/v1/preview", &fields, send);
-        // Version 0.5 has only this path. With multi-tenancy, it responds with 403 at a path that it does not know.
-        if responded.as_ref().is_err_and(|problem| lacks_route(problem) || problem.contains("client error: 403")) {
-            responded = query::post(&self.url, "/api/v1/rules/preview", &fields, send);
-        }
+        let responded = query::post(&self.url, "/api/v1/preview", &fields, send);
         let (data, warnings) = responded.map_err(|problem| match lacks_route(&problem) {
-            true => {
-                "the server has no previews; it must be one process or a querier, as new as this program".to_owned()
-            }
+            true => "the server has no previews; it must be one process or a querier".to_owned(),
             false => problem,
         })?;
         let json = data["rules"][0].clone();

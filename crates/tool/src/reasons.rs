@@ -22,7 +22,7 @@ struct Fix {
     time: Option<f64>,
 }
 
-/// Prints the member `reasons` of `response`, which older servers lack. If all is well, one line is enough.
+/// Prints the member `reasons` of `response`. If all is well, one line is enough.
 pub(crate) fn print(subject: &str, response: &Value, out: &mut dyn Write) -> io::Result<()> {
     for Reason { all_is_well, text, fixes } in Vec::deserialize(&response["reasons"]).unwrap_or_default() {
         if all_is_well {

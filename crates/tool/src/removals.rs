@@ -83,18 +83,16 @@ fn read(server: &Connection, response: Result<Response<'_>, sample_transfer::Err
 }
 
 fn table(time_head: &str, removals: &[Removal]) -> String {
-    let Some(width) = removals.iter().map(|removal| removal.tenant.len().max("TENANT".len())).max() else {
+    if removals.is_empty() {
         return String::new();
-    };
-    let row = |[at, block, tenant, from, to, what, setting]: [&str; 7]| {
-        format!("{at:20}  {block:26}  {tenant:width$}  {from:20}  {to:20}  {what:6}  {setting}\n")
-    };
-    let mut text = row([time_head, "BLOCK", "TENANT", "FROM", "TO", "WHAT", "BY"]);
-    for Removal { block, tenant, reason, setting, mint, maxt, at } in removals {
-        let [at, from, to] = [at, mint, maxt].map(|ms| date::format(TimestampMs(ms - ms % 1000)));
-        text += &row([&at, block, tenant, &from, &to, if reason == "series" { "series" } else { "block" }, setting]);
     }
-    text
+    let mut rows = vec![[time_head, "BLOCK", "TENANT", "FROM", "TO", "WHAT", "BY"].map(str::to_owned)];
+    for Removal { block, tenant, reason, setting, mint, maxt, at } in removals {
+        let [at, from, to] = [at, mint, maxt].map(|ms| date::format_seconds(TimestampMs(*ms)));
+        let what = if reason == "series" { "series" } else { "block" };
+        rows.push([&at, block, tenant, &from, &to, what, setting].map(str::to_owned));
+    }
+    model::text::Columns::NARROW.table(&rows)
 }
 
 fn rest(count: usize, listed: usize) -> String {

@@ -14,6 +14,7 @@ use std::time::Instant;
 use config::rule_files::UnknownKeys;
 use config::rule_tests::{RuleTest, RuleTests, parse_rule_tests};
 use model::quote::Quoted;
+use model::text::go_duration;
 use model::{DurationMs, Labels, TimestampMs};
 use promql::numbers::parse_time;
 use promql::{ParseOptions, parse_metric};
@@ -25,7 +26,6 @@ use rules::{AlertState, LoadOptions, RuleGroupState, TimeNs, load};
 use crate::console::{CommandOutcome, Console};
 use crate::files;
 use crate::junit::{self, JunitCase, Suite};
-use crate::text::go_duration;
 use compare::Fired;
 
 /// Options of the command.

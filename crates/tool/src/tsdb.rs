@@ -15,11 +15,11 @@ use std::sync::Arc;
 
 use block::{Block, BlockMeta, LocalBlock, ReadError, WriteError};
 use model::TimestampMs;
+use model::text::{Columns, go_duration};
 use promql::ParseErrors;
 use ulid::Ulid;
 
 use crate::console::{CommandOutcome, Console};
-use crate::text::go_duration;
 
 /// Why a command ends early.
 enum Stop {
@@ -172,37 +172,17 @@ fn bytes_of(folder: &Path) -> u64 {
         .sum()
 }
 
-/// Formats a size like `1GiB3MiB512B`.
 fn bytes_text(bytes: u64) -> String {
-    const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    let mut left = bytes;
-    let mut parts = Vec::new();
-    for (at, unit) in UNITS.iter().enumerate() {
-        if !left.is_multiple_of(1024) || (at == 0 && left == 0) {
-            parts.push(format!("{}{unit}", left % 1024));
-        }
-        left /= 1024;
-    }
-    parts.reverse();
-    parts.concat()
+    config::ByteSize(i64::try_from(bytes).unwrap_or(i64::MAX)).to_string()
 }
 
 /// Writes a table like Go's `text/tabwriter`, with cells of at least 13 characters and two spaces between them.
 fn write_rows(with_header: bool, rows: &[Row], out: &mut dyn Write) -> io::Result<()> {
     const HEADER: [&str; 8] =
         ["BLOCK ULID", "MIN TIME", "MAX TIME", "DURATION", "NUM SAMPLES", "NUM CHUNKS", "NUM SERIES", "SIZE"];
-    const WIDTH_MIN: usize = 13;
     let header = with_header.then(|| HEADER.map(str::to_owned));
-    let rows: Vec<&Row> = header.iter().chain(rows).collect();
-    for row in &rows {
-        let (last, cells) = row.split_last().expect("eight cells");
-        for (at, cell) in cells.iter().enumerate() {
-            let widest = rows.iter().map(|row| row[at].chars().count() + 2).max();
-            write!(out, "{cell:width$}", width = widest.unwrap_or_default().max(WIDTH_MIN))?;
-        }
-        writeln!(out, "{last}")?;
-    }
-    Ok(())
+    let rows = Vec::from_iter(header.iter().chain(rows).cloned());
+    out.write_all(Columns { width_min: 13, ..Columns::NARROW }.table(&rows).as_bytes())
 }
 
 #[cfg(test)]

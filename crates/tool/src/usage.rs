@@ -55,7 +55,7 @@ impl UsageRequest<'_> {
 
     fn path(&self) -> String {
         let mut path = format!("/api/v1/status/usage?limit={}", self.limit);
-        let since = self.since.map(date);
+        let since = self.since.map(model::date::format_seconds);
         let labels = self.labels.iter().map(|label| ("label", Some(label.as_str())));
         for (name, value) in [("since", since.as_deref()), ("metric", self.metric)].into_iter().chain(labels) {
             if let Some(value) = value {
@@ -74,13 +74,13 @@ fn write_report(out: &mut String, report: &UsageReport, has_details: bool) -> fm
         report.metric_count,
         report.unused_series_count,
         report.series_count,
-        date(TimestampMs(report.since)),
+        model::date::format_seconds(TimestampMs(report.since)),
         report.reason_text
     )?;
     writeln!(out, "{:>10} {:>10} {:>12}  {:20}  METRIC", "CAN SAVE", "SERIES", "BYTES", "LAST USED")?;
     for metric in &report.metrics {
         let MetricReport { saved_series, series, bytes, .. } = metric;
-        let last_used = metric.last_used.map_or("-".to_owned(), |at| date(TimestampMs(at)));
+        let last_used = metric.last_used.map_or("-".to_owned(), |at| model::date::format_seconds(TimestampMs(at)));
         let name = printable(&metric.name);
         writeln!(out, "{saved_series:>10} {series:>10} {bytes:>12}  {last_used:20}  {name}{}", finding(metric))?;
         if has_details {
@@ -127,7 +127,13 @@ fn write_details(out: &mut String, metric: &MetricReport) -> fmt::Result {
 
 fn write_selector(out: &mut String, used: &SelectorReport) -> fmt::Result {
     let selector = if used.selector.is_empty() { "(of a request for several tenants)" } else { &used.selector };
-    write!(out, "  {}  {:11} {:>8}x  {selector}", date(TimestampMs(used.last_used)), used.source.as_str(), used.count)?;
+    write!(
+        out,
+        "  {}  {:11} {:>8}x  {selector}",
+        model::date::format_seconds(TimestampMs(used.last_used)),
+        used.source.as_str(),
+        used.count
+    )?;
     if let Some(days) = used.needed_days {
         write!(out, " (needs {days}d)")?;
     }
@@ -140,11 +146,4 @@ fn write_selector(out: &mut String, used: &SelectorReport) -> fmt::Result {
 /// Senders choose the names, and must not control the terminal.
 pub(crate) fn printable(name: &str) -> String {
     if name.contains(char::is_control) { promql::quoted(name.as_bytes()) } else { name.to_owned() }
-}
-
-/// Formats a time as RFC 3339, in whole seconds.
-fn date(at: TimestampMs) -> String {
-    let mut quoted = Vec::new();
-    json::put_date(&mut quoted, TimestampMs(at.0 - at.0 % 1000));
-    String::from_utf8_lossy(&quoted).replace('"', "")
 }

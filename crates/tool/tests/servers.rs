@@ -200,14 +200,6 @@ fn a_preview_compares_each_alert_with_the_loaded_rule_of_its_name() {
     let listed: serde_json::Value = serde_json::from_str(&out).unwrap();
     assert_eq!([&listed[0]["preview"]["firings"], &listed[0]["loaded"]["firings"]], [14, 3]);
 
-    for status in [403, 404] {
-        let released = |call: &HttpCall| match call.url.contains("/api/v1/preview") {
-            true => Ok(HttpReply { status, body: Vec::new() }),
-            false => server(call),
-        };
-        assert_eq!(run(|c| preview(false, None).run(&released, c)).1, text);
-    }
-
     let older = |call: &HttpCall| {
         if call.form.is_some() { Ok(HttpReply { status: 404, body: Vec::new() }) } else { server(call) }
     };

@@ -53,7 +53,7 @@ pub(crate) struct RecordingTimes {
     pub(crate) began: i64,
     /// The last tick.
     pub(crate) recorded_until: i64,
-    /// Until this time, a node that records nothing may have served queries.
+    /// Until this time, a node that records nothing may have served queries. Only stored tables of earlier versions set it.
     pub(crate) earlier_version_until: i64,
     /// The last use by a tenant that has got no memory at all.
     pub(crate) dropped_until: i64,
@@ -138,12 +138,6 @@ impl UsageTable {
             times.began = now.0;
         }
         times.recorded_until = now.0;
-    }
-
-    /// Notes that a node which records nothing may serve queries until `until`.
-    pub fn on_earlier_version(&self, until: TimestampMs) {
-        let times = &mut self.0.lock().times;
-        times.earlier_version_until = times.earlier_version_until.max(until.0);
     }
 
     fn record(

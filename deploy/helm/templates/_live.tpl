@@ -38,39 +38,3 @@
 {{- end -}}
 {{- join " " $pods -}}
 {{- end -}}
-
-{{/*
-The ingesters and rulers that a rolling update could delete all at once, separated by spaces. The probes of chart 0.8 and older fail
-while a peer restarts, and Kubernetes 1.37 and later delete all outdated pods that are not ready.
-*/}}
-{{- define "narthex.podsWithOldProbe" -}}
-{{- $pods := list -}}
-{{- if semverCompare ">=1.37.0-0" .Capabilities.KubeVersion.Version -}}
-  {{- range $role, $marker := dict "ingester" "/dev/shm/repaired" "ruler" "/dev/shm/ready" -}}
-    {{- range include "narthex.liveSet" (dict "root" $ "name" $role) | fromJson | dig "spec" "replicas" 0 | int | until -}}
-      {{- $name := print $role "-" . -}}
-      {{- with (include "narthex.lookup" (dict "root" $ "api" "v1" "kind" "Pod" "name" $name) | fromJson).spec -}}
-        {{- if not (toJson .containers | contains $marker) }}{{ $pods = append $pods $name }}{{ end -}}
-      {{- end -}}
-    {{- end -}}
-  {{- end -}}
-{{- end -}}
-{{- join " " $pods -}}
-{{- end -}}
-
-{{/*
-The command that must precede a change to OnDelete, if any. Chart 0.8 and older leave `rollingUpdate` to Kubernetes' default.
-Server-side apply cannot remove a field that Helm does not own, and Kubernetes rejects this one beside OnDelete.
-*/}}
-{{- define "narthex.onDeletePatch" -}}
-{{- $names := list -}}
-{{- range $name := list "ingester" "ruler" "narthex" -}}
-  {{- $set := include "narthex.liveSet" (dict "root" $ "name" $name) | fromJson -}}
-  {{- with and (($set.spec).updateStrategy).rollingUpdate (include "narthex.appliedFields" $set) -}}
-    {{- if not (contains "f:rollingUpdate" .) }}{{ $names = append $names $name }}{{ end -}}
-  {{- end -}}
-{{- end -}}
-{{- with $names -}}
-kubectl -n {{ $.Release.Namespace }} patch statefulset {{ join " " . }} -p 'spec: {updateStrategy: {rollingUpdate: null}}'
-{{- end -}}
-{{- end -}}

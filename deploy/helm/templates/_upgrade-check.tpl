@@ -125,8 +125,6 @@ spec:
     env:
     - {name: OVERRIDE, value: {{ quote .override }}}
     - {name: TERMINATING, value: {{ quote .terminating }}}
-    - {name: OLD_PROBES, value: {{ include "narthex.podsWithOldProbe" $root | quote }}}
-    - {name: PATCH, value: {{ include "narthex.onDeletePatch" $root | quote }}}
     - {name: VOTERS, value: {{ .voters }}}
     - {name: REMOVED, value: {{ join " " .removed | quote }}}
     - {name: NARTHEX_ADMIN_CONTROL_PLANE, value: {{ include "narthex.controlPlane" $root | quote }}}

@@ -6,10 +6,6 @@
 {{- end }}
 {{- end }}
 
-{{- with and (include "narthex.isOnDelete" .) (include "narthex.onDeletePatch" .) }}
-{{- fail (printf "Helm cannot set updateStrategy=OnDelete on StatefulSets of an older chart. First run this, which restarts no pod: `%s`" .) }}
-{{- end }}
-
 {{- if $cluster }}
 {{- $namespace := .Release.Namespace }}
 {{- $wanted := int .Values.replicas.ingester }}

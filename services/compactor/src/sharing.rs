@@ -8,10 +8,9 @@ use tokio::sync::{Notify, watch};
 /// Points of a compactor on the ring over which merges are shared.
 const POINTS: u32 = 256;
 
-/// Waits until this node has joined, because it has no tasks before, and until all nodes run a version that knows
-/// merged blocks: an older ingester that was down would look for its old blocks in vain.
+/// Waits until this node has joined, because it has no tasks before.
 pub async fn wait_for_cluster(mut map: watch::Receiver<Arc<ClusterMap>>, own: &NodeId) -> Option<ClusterId> {
-    let is_ready = |map: &Arc<ClusterMap>| map.features().contains(Feature::Compaction) && map.is_node_up(own);
+    let is_ready = |map: &Arc<ClusterMap>| map.is_node_up(own);
     map.wait_for(is_ready).await.ok()?.cluster()
 }
 

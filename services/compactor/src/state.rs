@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bucket::{Blocks, ClusterState, StateVersions, StoredDeletion, StoredRuleGroup};
-use cluster::{ClusterCommand, ClusterMap, Feature, NewRuleGroup};
+use cluster::{ClusterCommand, ClusterMap, NewRuleGroup};
 use futures::future::BoxFuture;
 use health::{Problem, ProblemName};
 use model::{Clock, DurationMs, TimestampMs, date};
@@ -216,7 +216,7 @@ impl StateKeeper {
             // The next attempt needs the state as it is.
             return followed;
         }
-        state.compact_formats |= map.features().contains(Feature::CompactFormats);
+        state.compact_formats = true;
         state.groups = map.groups_in_use().map(|group| group.id().0).collect();
         state.holes = map.holes().iter().map(|hole| (hole.range.mint.0, hole.range.maxt.0)).collect();
         let known: BTreeSet<String> = state.deletions.iter().map(|stored| stored.id.clone()).collect();

@@ -30,8 +30,6 @@ pub enum Sync {
 
 /// Returns how old samples may be. A reload of the configuration can change it.
 pub type OutOfOrderWindow = Arc<dyn Fn() -> DurationMs + Send + std::marker::Sync>;
-/// Returns whether the feature `compact-formats` is enabled. Once it is, it stays so.
-pub type IsCompact = Arc<dyn Fn() -> bool + Send + std::marker::Sync>;
 
 #[derive(Clone)]
 pub struct Config {
@@ -47,7 +45,6 @@ pub struct Config {
     pub clock: Clock,
     pub window: OutOfOrderWindow,
     pub sync: Sync,
-    pub is_compact: IsCompact,
     /// Number of partitions of the cluster.
     pub partition_count: u32,
     /// Maximum number of exemplars per tenant.
@@ -84,7 +81,6 @@ impl Config {
             clock: Arc::new(|| TimestampMs::MIN),
             window: Arc::new(|| DurationMs::hours(1)),
             sync: Sync::EveryCommit,
-            is_compact: Arc::new(|| true),
             partition_count: 16,
             exemplars_max: 100_000,
             snapshot_after_bytes: 128 << 20,

@@ -22,7 +22,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::bodies::BatchLookup;
-use crate::config::{Config, IsCompact, OutOfOrderWindow};
+use crate::config::{Config, OutOfOrderWindow};
 use crate::copy::CopyStatus;
 use crate::ended_series::EndedSeries;
 use crate::group::{Core, InFlight, ReplicaCore, ReplyWaiter};
@@ -147,7 +147,6 @@ pub struct Ingester {
     recovery: RecoveryReport,
     snapshot_after_bytes: usize,
     chunk_file_bytes: u64,
-    is_compact: IsCompact,
     conflicts: AtomicU64,
     pub(crate) failed_snapshots: AtomicU64,
     /// Held while a snapshot is written, so that there is one at a time.
@@ -231,9 +230,8 @@ impl Ingester {
             wal_bytes: AtomicU64::new(wal_bytes),
             wal_bytes_max: config.wal_bytes_max,
             first_within_limit: AtomicU64::new(first_within_limit),
-            kept_for_peers_bytes: AtomicU64::new(u64::MAX),
         });
-        let encoder = RecordEncoder::new(config.is_compact.clone(), TableWriter::new(tables, &config.memory));
+        let encoder = RecordEncoder::new(TableWriter::new(tables, &config.memory));
         let pipeline = Pipeline::start(opened.wal, encoder, shared.clone(), config.sync)?;
         let old_ranges = OldRanges::new(config.window.clone(), &config.memory);
         let outages = Arc::<Mutex<WriteOutages>>::default();
@@ -263,7 +261,6 @@ impl Ingester {
             recovery: opened.recovery,
             snapshot_after_bytes: config.snapshot_after_bytes,
             chunk_file_bytes: config.chunk_file_bytes,
-            is_compact: config.is_compact,
             conflicts: AtomicU64::new(0),
             failed_snapshots: AtomicU64::new(0),
             snapshot: Mutex::default(),
@@ -311,13 +308,6 @@ impl Ingester {
         self.admission.shares.follow(self.group, &map, self.head());
         let mut owners = self.owners.write();
         *owners = Some(PartitionOwners::new(self.group, map, owners.as_ref(), self.now()));
-    }
-
-    /// From now on, keeps at most three quarters of the WAL's limit for peers, so that a peer that stays down does not
-    /// stop writes. Call this once all peers can copy a snapshot.
-    pub fn limit_wal_for_peers(&self) {
-        self.shared.kept_for_peers_bytes.store(self.shared.wal_bytes_max / 4 * 3, Ordering::Relaxed);
-        self.shared.request_truncation();
     }
 
     /// Which samples of this replica are in blocks, as of the last run of its closer.
@@ -440,15 +430,11 @@ impl Ingester {
     /// long on the WAL as on the snapshot. Any growth is enough while a full WAL waits for snapshots.
     pub fn snapshot_is_due(&self) -> bool {
         let logged = self.shared.logged_bytes.load(Ordering::Relaxed);
-        let least = (self.snapshot_after_bytes as u64).saturating_mul(self.interval_factor().into());
+        let least = (self.snapshot_after_bytes as u64).saturating_mul(COMPACT_INTERVAL_FACTOR.into());
         // The WAL has to hold two snapshot intervals, and what arrives while a snapshot is written.
         let proportional = self.shared.head.snapshot_bytes().max(least).min(self.shared.wal_bytes_max / 4);
         let has_grown = logged >= self.snapshot_after_bytes && logged as u64 >= proportional;
         has_grown || (logged > 0 && self.wal_waits_for_snapshots())
-    }
-
-    fn interval_factor(&self) -> u32 {
-        if (self.is_compact)() { COMPACT_INTERVAL_FACTOR } else { 1 }
     }
 
     fn is_wal_full(&self) -> bool {
@@ -491,7 +477,7 @@ impl Ingester {
         // The state may be newer than the samples. A restart replays the WAL from the samples' position, and an older
         // record never sets the state back.
         let durable = || records::encode_state(self.shared.lock().core.durable());
-        let format = if (self.is_compact)() { SnapshotFormat::Compact } else { SnapshotFormat::Plain };
+        let format = SnapshotFormat::Compact;
         let older = self.shared.head.write_snapshot(format, covered, durable)?;
         self.shared.head.close_chunk_file_above(self.chunk_file_bytes);
         self.shared.logged_bytes.fetch_sub(logged, Ordering::Relaxed);
@@ -573,11 +559,6 @@ impl Ingester {
         };
         tokio::task::spawn_blocking(lower).await?;
         self.change(|replica| replica.reopen(from)).await?;
-        // Write a snapshot, because earlier versions ignore the record and would discard the batches after it.
-        let this = self.clone();
-        if let Err(e) = tokio::task::spawn_blocking(move || this.write_snapshot()).await? {
-            tracing::warn!(error = %chain(&e), "write head snapshot failed");
-        }
         Ok(())
     }
 
@@ -695,7 +676,7 @@ impl Ingester {
                 () = tokio::time::sleep(pause) => {}
                 _ = stop.wait_for(|stopped| *stopped) => return,
             }
-            let timed = last.elapsed() >= interval * self.interval_factor() && self.snapshot_is_useful();
+            let timed = last.elapsed() >= interval * COMPACT_INTERVAL_FACTOR && self.snapshot_is_useful();
             if !timed && !self.snapshot_is_due() {
                 continue;
             }

@@ -54,7 +54,7 @@ mod wal_marker;
 mod wal_reader;
 
 pub use close::{CloseError, NoMembers, RangeCloser, RecordLoss};
-pub use config::{Config, IsCompact, OutOfOrderWindow, Sync};
+pub use config::{Config, OutOfOrderWindow, Sync};
 pub use copy::CopyStatus;
 pub use cut::CutError;
 pub use fill::ReportFilled;

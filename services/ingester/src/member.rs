@@ -223,14 +223,14 @@ impl Member for Ingester {
         entry: GroupEntry,
         tenant: TenantId,
         range: TimeRange,
-    ) -> RpcFuture<Option<(ReadReply, PartitionSet)>> {
+    ) -> RpcFuture<(ReadReply, PartitionSet)> {
         let guard = self.reads.begin();
         let reply = self.read(&entry, range);
         let head = self.head().clone();
         async move {
             let _guard = guard;
             let reply = reply.await?;
-            Ok(Some((reply, blocking(move || head.partitions(&tenant, range)).await?)))
+            Ok((reply, blocking(move || head.partitions(&tenant, range)).await?))
         }
         .boxed()
     }

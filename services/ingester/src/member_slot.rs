@@ -137,8 +137,8 @@ impl Member for MemberSlot {
         }
     }
 
-    fn sending(&self, status: SendingStatus) -> RpcFuture<Option<SendingStatus>> {
-        self.statuses.exchange(status).map_or_else(not_a_member, |own| futures::future::ready(Ok(Some(own))).boxed())
+    fn sending(&self, status: SendingStatus) -> RpcFuture<SendingStatus> {
+        self.statuses.exchange(status).map_or_else(not_a_member, |own| futures::future::ready(Ok(own)).boxed())
     }
 
     fn labels(&self, entry: GroupEntry, request: LabelRequest) -> RpcFuture<LabelReply> {
@@ -153,7 +153,7 @@ impl Member for MemberSlot {
         entry: GroupEntry,
         tenant: TenantId,
         range: TimeRange,
-    ) -> RpcFuture<Option<(ReadReply, PartitionSet)>> {
+    ) -> RpcFuture<(ReadReply, PartitionSet)> {
         match self.reader(range) {
             Ok(ingester) => Member::partitions(&**ingester, entry, tenant, range),
             Err(response) => response,

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use batch::{Batch, Section, SectionColumn};
-use cluster::{ClusterMap, Feature, GroupId, Ownership};
+use cluster::{ClusterMap, GroupId, Ownership};
 use model::{DurationMs, SeriesId, TenantId, TimestampMs};
 use replication::range::{SLACK, end_of, range_of};
 use replication::replica::{NotNow, PushReply};
@@ -44,11 +44,6 @@ impl PartitionOwners {
         PartitionOwners { group, map, homes_until }
     }
 
-    /// Whether all writers understand the reply that rejects new series.
-    pub(crate) fn allow_series_limits(&self) -> bool {
-        self.map.features().contains(Feature::SeriesLimits)
-    }
-
     /// Whether this group gets samples of the series only as a substitute.
     pub(crate) fn is_rerouted(&self, tenant: &TenantId, id: SeriesId) -> bool {
         let owners = || self.map.ownership_in(self.map.homes().get(tenant), id.partition(self.map.partition_count()));
@@ -57,7 +52,7 @@ impl PartitionOwners {
 
     /// Why a batch is not accepted. `None` if all of its samples belong here.
     pub(crate) fn rejection(&self, batch: &Batch, time: impl Fn() -> (TimestampMs, DurationMs)) -> Option<PushReply> {
-        let (mint, maxt) = batch.time_bounds().filter(|_| self.map.features().contains(Feature::PartitionMoves))?;
+        let (mint, maxt) = batch.time_bounds()?;
         let home = self.map.homes().get(batch.tenant());
         let mut over = None;
         for section in batch.sections() {

@@ -93,8 +93,6 @@ pub(crate) struct PipelineShared {
     pub(crate) wal_bytes_max: u64,
     /// The WAL is within its limit once it starts at this position.
     pub(crate) first_within_limit: AtomicU64,
-    /// Bytes of WAL, in the plain form, that are kept for peers. A peer that lacks older records copies a snapshot.
-    pub(crate) kept_for_peers_bytes: AtomicU64,
 }
 
 impl PipelineShared {
@@ -492,7 +490,8 @@ impl WalThread {
         let snapshot = *self.shared.snapshot_position.lock();
         // The WAL has no time limit, because a peer that lacks a deleted part has to copy all samples. What is kept is
         // also read at each start and indexed in memory, so a compact WAL keeps no more samples than a plain one.
-        let kept_bytes = self.shared.kept_for_peers_bytes.load(Ordering::Relaxed) / self.encoder.shrink_factor();
+        // A peer that stays down must not stop writes. It copies a snapshot when it returns.
+        let kept_bytes = self.shared.wal_bytes_max / 4 * 3 / self.encoder.shrink_factor();
         let expired = self.wal.first_within(kept_bytes) - 1;
         let (to, covered) = {
             let group = self.shared.lock();

@@ -1,10 +1,9 @@
-//! Chooses the form of each new WAL record: compact once the feature is enabled, otherwise plain.
+//! Encodes new WAL records. Batches get their compact form, if a table has their ids.
 
 use bytes::Bytes;
 use head::Head;
 use replication::Record;
 
-use crate::config::IsCompact;
 use crate::group::WalEntry;
 use crate::id_tables::{TableFiles, TableWriter};
 use crate::records;
@@ -22,7 +21,6 @@ pub(crate) struct RecordPayload {
 }
 
 pub(crate) struct RecordEncoder {
-    is_compact: IsCompact,
     tables: TableWriter,
     /// Total length of all records since the start, in the plain form.
     plain_bytes: u64,
@@ -30,8 +28,8 @@ pub(crate) struct RecordEncoder {
 }
 
 impl RecordEncoder {
-    pub(crate) fn new(is_compact: IsCompact, tables: TableWriter) -> RecordEncoder {
-        RecordEncoder { is_compact, tables, plain_bytes: 0, stored_bytes: 0 }
+    pub(crate) fn new(tables: TableWriter) -> RecordEncoder {
+        RecordEncoder { tables, plain_bytes: 0, stored_bytes: 0 }
     }
 
     pub(crate) fn tables(&self) -> &TableFiles {
@@ -49,7 +47,6 @@ impl RecordEncoder {
         let mut rest = rest.cloned().unwrap_or_default();
         let plain_bytes = wal::RECORD_HEADER_BYTES + front.len() + rest.len();
         if let Record::Batch(batch) | Record::Part(batch) = &entry.record
-            && (self.is_compact)()
             && let Some((table, compact)) = self.tables.encode(entry.position, batch, head.size().series as usize)
         {
             front = records::compact_front(&entry.record, table);

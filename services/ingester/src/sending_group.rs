@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster::{ClusterMap, Replica};
 use futures::FutureExt;
 use model::DurationMs;
-use remote_write_sender::{SenderGroup, SenderMembership, WalCoverage, first_member_up};
+use remote_write_sender::{SenderGroup, SenderMembership, WalCoverage};
 use replication::takes_part;
 use role_api::{Members, RpcError, RpcFuture, SendingStatus};
 use tokio::sync::watch;
@@ -47,14 +47,10 @@ impl SenderGroup for SendingGroup {
         }
     }
 
-    fn exchange(&self, peer: &Replica, own: SendingStatus) -> RpcFuture<Option<SendingStatus>> {
+    fn exchange(&self, peer: &Replica, own: SendingStatus) -> RpcFuture<SendingStatus> {
         match self.members.member(peer) {
             Some(member) => member.sending(own),
             None => futures::future::ready(Err(RpcError(format!("the address of {peer} is unknown")))).boxed(),
         }
-    }
-
-    fn sender_of_earlier_versions(&self) -> Option<Replica> {
-        first_member_up(&self.map.borrow(), self.ingester.replica())
     }
 }

@@ -182,9 +182,6 @@ impl Ingester {
         if admission.is_exhausted.load(Ordering::Relaxed) {
             return Err(PushReply::Full { limit_bytes: 0 });
         }
-        if owners.is_some_and(|owners| !owners.allow_series_limits()) {
-            return Ok(None);
-        }
         let tenant = batch.tenant();
         let new = head.new_series(batch);
         // A replica that does not know the limit of a tenant leaves the decision to the others, and pulls the batch.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use cluster::{ClusterMap, Feature, Replica};
+use cluster::{ClusterMap, Replica};
 use data_dir::SettledTime;
 use process::Process;
 use replication::GroupEntry;
@@ -54,9 +54,6 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
         defaults.snapshot_after_bytes =
             defaults.snapshot_after_bytes.min(usize::try_from(part(8)).unwrap_or(usize::MAX));
     }
-    if options.storage.join("log").is_dir() && !options.storage.join(head::SNAPSHOTS_FOLDER).is_dir() {
-        head::inherit_directory(&*defaults.disk, options.storage)?;
-    }
     let map = options.map;
     let partition_count = map.borrow().partition_count();
     let time = options.time;
@@ -70,7 +67,6 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
         clock: Arc::new(move || time.now()),
         window: Arc::new(move || window.borrow().storage.window()),
         sync: options.wal_sync,
-        is_compact: Arc::new(move || map.borrow().features().contains(Feature::CompactFormats)),
         cluster_series_max: options.cluster_series_max,
         tenants: options.tenants,
         partition_count,

@@ -20,7 +20,6 @@ mod wal_reader;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use chunkenc::XorDecoder;
 use disk::{Disk, File, SimDisk};
@@ -58,11 +57,6 @@ impl SampleSource for Samples {
 
 fn config(disk: &SimDisk) -> Config {
     Config { disk: Arc::new(disk.clone()), snapshot_after_bytes: 4096, ..Config::new(PathBuf::from("/data")) }
-}
-
-fn reads(flag: &Arc<AtomicBool>) -> crate::IsCompact {
-    let flag = flag.clone();
-    Arc::new(move || flag.load(Ordering::SeqCst))
 }
 
 fn open(disk: &SimDisk) -> (Arc<Ingester>, Writer) {
@@ -124,19 +118,21 @@ async fn acknowledged_samples_are_readable_at_once_and_after_power_loss() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshots_cost_less_than_the_log_however_many_series_there_are() {
-    let ingester = Ingester::open(Config { is_compact: Arc::new(|| false), ..config(&SimDisk::new()) }).unwrap();
+    let ingester = Ingester::open(config(&SimDisk::new())).unwrap();
     let writer = writer::testing::alone(ingester.clone(), Limits::default());
     let mut snapshots = 0;
     let mut snapshot_bytes = 0;
+    let mut logged_bytes = 0;
     for round in 0..40 {
         write(&writer, (0..500).map(|n| (n, NOW.0 + round, 1.0)).collect()).await.unwrap();
         if ingester.snapshot_is_due() {
             snapshot_bytes += ingester.head().snapshot_bytes();
+            logged_bytes += ingester.status().logged_bytes as u64;
             ingester.write_snapshot().unwrap();
             snapshots += 1;
         }
     }
-    assert!(snapshots > 1 && snapshot_bytes <= ingester.status().wal_bytes, "{snapshots} of {snapshot_bytes} bytes");
+    assert!(snapshots > 1 && snapshot_bytes <= logged_bytes, "{snapshots} of {snapshot_bytes} bytes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -426,20 +422,17 @@ proptest! {
     fn no_acknowledged_sample_is_lost_when_the_disk_dies_at_any_sync(
         syncs in 0u64..60,
         snapshot_every in 3usize..12,
-        compact_from in prop_oneof![Just(0usize), 1usize..15, Just(usize::MAX)],
         rounds in proptest::collection::vec(proptest::collection::vec((0u32..20, 0i64..100_000), 1..10), 1..40),
     ) {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_time().build().unwrap();
         let disk = SimDisk::new();
         let _within = runtime.enter();
-        let compact = Arc::new(AtomicBool::new(false));
-        let ingester = Ingester::open(Config { is_compact: reads(&compact), ..config(&disk) }).unwrap();
+        let ingester = Ingester::open(config(&disk)).unwrap();
         let writer = writer::testing::alone(ingester.clone(), Limits::default());
         let mut acknowledged = BTreeMap::new();
         runtime.block_on(async {
             disk.fail_after_syncs(syncs);
             for (i, samples) in rounds.iter().enumerate() {
-                compact.store(i >= compact_from, Ordering::SeqCst);
                 let samples: Vec<_> = samples.iter().map(|(n, t)| (*n, NOW.0 - t, f64::from(*n))).collect();
                 if write(&writer, samples.clone()).await.is_ok() {
                     acknowledged.extend(samples.into_iter().map(|(n, t, v)| ((n.to_string(), t), v)));

@@ -182,8 +182,11 @@ fn links_between_documents_lead_to_pages_and_headings_that_exist() {
 #[test]
 fn the_page_of_features_lists_those_of_the_cluster() {
     let page = page("docs/reference/features.md");
+    let names = |features: cluster::Features| Vec::from_iter(features.iter().map(cluster::Feature::as_str));
+    let required = page.split("\n\n").find(|paragraph| paragraph.contains("enable these at once")).unwrap();
+    assert_eq!(Vec::from_iter(quoted(required)), names(cluster::Features::REQUIRED));
     let listed = page.lines().filter(|line| line.starts_with("| `")).filter_map(|row| quoted(row).next());
-    assert_eq!(listed.collect::<Vec<&str>>(), cluster::Feature::ALL.map(cluster::Feature::as_str));
+    assert_eq!(Vec::from_iter(listed), names(cluster::Features::ALL.except(cluster::Features::REQUIRED)));
 }
 
 /// Formats 50000000 as `50,000,000`.

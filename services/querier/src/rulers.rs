@@ -32,10 +32,7 @@ impl ClusterRules {
 
     /// The replies of all rulers, and a warning for each that did not respond.
     async fn query_all(&self, tenants: &[TenantId]) -> WithWarnings<Vec<Vec<RulerStatus>>> {
-        let Some(rulers) = self.0.rulers() else {
-            let warning = "no rules are evaluated until every node runs a version that supports them";
-            return WithWarnings { value: Vec::new(), warnings: vec![warning.to_owned()] };
-        };
+        let rulers = self.0.rulers();
         let mut all: WithWarnings<Vec<Vec<RulerStatus>>> = WithWarnings::default();
         let mut requests = Vec::with_capacity(rulers.len());
         for (name, ruler) in rulers {

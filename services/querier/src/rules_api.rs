@@ -60,7 +60,7 @@ impl ClusterRulesApi {
     /// Announces periodically to the rulers that users reach this querier at `url`, until `stopped` is true.
     pub async fn announce(self: Arc<ClusterRulesApi>, url: String, stopped: watch::Receiver<bool>) {
         while !*stopped.borrow() {
-            let rulers = self.rulers.rulers().unwrap_or_default();
+            let rulers = self.rulers.rulers();
             // Cancel-safe because another announcement follows.
             let calls: Vec<_> =
                 rulers.iter().map(|(_, ruler)| timeout(ANNOUNCE_TIMEOUT, ruler.announce(url.clone()))).collect();
@@ -78,7 +78,7 @@ impl ClusterRulesApi {
     async fn pass_on(&self, tenant: &TenantId, request: &RulesApiRequest) -> Response {
         let mut failures = Vec::new();
         let mut is_disabled = false;
-        for (name, ruler) in self.rulers.rulers().unwrap_or_default() {
+        for (name, ruler) in self.rulers.rulers() {
             match timeout(REQUEST_TIMEOUT, ruler.configure(tenant, request.clone())).await {
                 Ok(Ok(Some(response))) => return response_of(response, &self.bodies.for_tenant(tenant)),
                 Ok(Ok(None)) => is_disabled = true,

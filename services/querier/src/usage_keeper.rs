@@ -144,11 +144,7 @@ impl UsageKeeper {
     async fn exchange_pages(&self, name: &NodeId, node: &dyn UsageNode) -> Result<(), RpcError> {
         let mut peer = self.peers.lock().get(name).copied().unwrap_or_default();
         loop {
-            let Some(response) = node.exchange(peer.request(&self.table).into()).await? else {
-                // The node records no uses, and may serve queries until the next exchange would notice it.
-                self.table.on_earlier_version(clock::now() + EXCHANGE_INTERVAL);
-                return Ok(());
-            };
+            let response = node.exchange(peer.request(&self.table).into()).await?;
             let is_complete = peer.on_response(&self.table, &response).map_err(|e| RpcError(storage::chain(&e)))?;
             self.peers.lock().insert(name.clone(), peer);
             if is_complete {
@@ -159,12 +155,12 @@ impl UsageKeeper {
 }
 
 impl UsageNode for UsageKeeper {
-    fn exchange(&self, request: Bytes) -> RpcFuture<Option<Bytes>> {
+    fn exchange(&self, request: Bytes) -> RpcFuture<Bytes> {
         let table = self.table.clone();
         async move {
             let responded = tokio::task::spawn_blocking(move || table.respond(&request)).await;
             let responded = responded.map_err(|panicked| RpcError(panicked.to_string()))?;
-            responded.map(|response| Some(response.into())).map_err(|e| RpcError(storage::chain(&e)))
+            responded.map(Bytes::from).map_err(|e| RpcError(storage::chain(&e)))
         }
         .boxed()
     }

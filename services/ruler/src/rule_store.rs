@@ -60,7 +60,7 @@ pub(crate) fn propose_to(node: Arc<RaftNode>) -> Propose {
     Box::new(move |command| {
         let node = node.clone();
         async move {
-            single::propose_with(&node, &[], command).await.map_err(|error| match error {
+            single::propose_with_features(&node, command).await.map_err(|error| match error {
                 single::Error::Rejected(_) | single::Error::Propose(ProposeError::TooLarge { .. }) => {
                     StoreError::Rejected(error.to_string())
                 }
@@ -180,7 +180,7 @@ fn check(
     for (what, bytes, max) in [
         ("namespace", namespace.len(), StoredRules::NAME_BYTES_MAX),
         ("name", group.name.len(), StoredRules::NAME_BYTES_MAX),
-        ("definition", group.to_stored().len(), StoredRules::GROUP_BYTES_MAX),
+        ("definition", group.to_yaml().len(), StoredRules::GROUP_BYTES_MAX),
         ("list of labels, counted once for each rule,", label_bytes * group.rules.len(), SHARED_LABEL_BYTES_MAX),
     ] {
         if bytes > max {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{
-    ClusterId, ClusterMap, Feature, NodeId, NodeState, Ring, Role, is_loopback, live_scrapers, scraper_ring, split_port,
+    ClusterId, ClusterMap, NodeId, NodeState, Ring, Role, is_loopback, live_scrapers, scraper_ring, split_port,
 };
 use covering::{Cover, CoveredTarget, Covering};
 use model::{DurationMs, TimestampMs};
@@ -65,8 +65,7 @@ pub(crate) enum Duty {
 /// What the cluster map says about targets, beside the live scrapers.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ScraperLayout {
-    /// `None` until [`Feature::StableTargets`] is enabled, because scrapers of all versions must agree on owners and times.
-    offset_seed: Option<u64>,
+    offset_seed: u64,
     /// The hosts of all-in-one nodes, each with a node that is up there.
     hosts: BTreeMap<Arc<str>, Option<NodeId>>,
     /// Whether separate scrapers run on several hosts, so that `localhost` changes with the owner of a target.
@@ -75,10 +74,7 @@ pub(crate) struct ScraperLayout {
 
 impl ScraperLayout {
     fn from_map(map: &ClusterMap) -> ScraperLayout {
-        // All-in-one nodes that have just founded a cluster are about to enable the feature, before any other.
-        let is_new = |cluster: &ClusterId| cluster.is_all_in_one() && map.features().is_empty();
-        let is_stable = |cluster: &ClusterId| map.features().contains(Feature::StableTargets) || is_new(cluster);
-        let offset_seed = map.cluster().filter(is_stable).map(offset_seed);
+        let offset_seed = map.cluster().map_or(0, offset_seed);
         let mut hosts = BTreeMap::<Arc<str>, Option<NodeId>>::new();
         let mut scraper_hosts = BTreeSet::new();
         for (id, node) in map.nodes().filter(|(_, node)| !is_loopback(node.address.as_str())) {
@@ -94,14 +90,7 @@ impl ScraperLayout {
             }
         }
         let mixes_hosts = hosts.is_empty() && scraper_hosts.len() > 1;
-        if offset_seed.is_none() {
-            hosts.clear();
-        }
         ScraperLayout { offset_seed, hosts, mixes_hosts }
-    }
-
-    fn ring_hash(&self, target: &Target) -> u64 {
-        if self.offset_seed.is_some() { target.ring_hash } else { target.hash }
     }
 }
 
@@ -165,7 +154,7 @@ impl TargetShare {
     pub(crate) fn duty(&self, target: &Target) -> Duty {
         let scrape_if = |is_mine| if is_mine { Duty::Scrape } else { Duty::Remote };
         let TargetShare::Arcs { me, layout, .. } = self else { return scrape_if(self.is_mine(target.hash)) };
-        let is_mine = self.is_mine(layout.ring_hash(target));
+        let is_mine = self.is_mine(target.ring_hash);
         let TargetHost::Pinned(host) = &target.host else { return scrape_if(is_mine) };
         match layout.hosts.get(host).and_then(Option::as_ref) {
             Some(node) => scrape_if(me.as_ref() == Some(node)),
@@ -179,8 +168,8 @@ impl TargetShare {
     /// Returns `Some` if this scraper covers the target for a silent peer. No other node reaches a pinned target.
     pub(crate) fn covered(&self, target: &Target, cover: &Cover, job_digest: u64) -> Option<CoveredTarget> {
         match (self, &target.host) {
-            (TargetShare::Arcs { me: Some(me), ring, layout }, TargetHost::Fixed | TargetHost::Loopback) => {
-                cover.target(me, ring, layout.ring_hash(target), job_digest)
+            (TargetShare::Arcs { me: Some(me), ring, .. }, TargetHost::Fixed | TargetHost::Loopback) => {
+                cover.target(me, ring, target.ring_hash, job_digest)
             }
             _ => None,
         }
@@ -199,7 +188,7 @@ impl TargetShare {
         match self {
             TargetShare::Everything { offset_seed } => seeded(*offset_seed),
             TargetShare::Nothing => seeded(0).for_several_scrapers(),
-            TargetShare::Arcs { layout, .. } => seeded(layout.offset_seed.unwrap_or(0)).for_several_scrapers(),
+            TargetShare::Arcs { layout, .. } => seeded(layout.offset_seed).for_several_scrapers(),
         }
     }
 

@@ -10,8 +10,8 @@ use anyhow::{Result, ensure};
 use e2e::cluster::Cluster;
 use e2e::fake_server::{self, Page};
 use e2e::narthex::Setup;
+use e2e::wait;
 use e2e::write::{self, Series};
-use e2e::{released, wait};
 use harness::{Client, Response, now_ms, percent};
 use serde_json::Value;
 
@@ -220,48 +220,4 @@ fn backfills_reject_a_federated_group() -> Result<()> {
         tool.check(&arguments, 1, &["r.yml: group one has source_tenants"])?;
     }
     Ok(())
-}
-
-#[test]
-fn a_released_version_evaluates_aligned_groups_and_rejects_a_directory_after_a_grant() -> Result<()> {
-    let Some(released) = released::version("0.7") else { return Ok(()) };
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("tenants.yml");
-    let write_tenants = |keys: &str| {
-        std::fs::write(
-            &file,
-            format!("enabled: true\ntrust_header: true\ntenants: {{amber: {{}}, platform: {{{keys}}}}}"),
-        )
-    };
-    write_tenants("")?;
-    let setup = Setup::narthex(&folder.path().join("narthex"))?.with_flag("--web.enable-rules-api");
-    let setup = setup.with_flag(&format!("--tenants.file={}", file.display()));
-    let address = setup.address();
-    let store = |group: &str| send(&address, "platform", "POST", "/config/v1/rules/n", group.as_bytes());
-    let earlier = setup.clone().run_by(&released.binary()?);
-    earlier.start()?.stop()?;
-
-    let server = setup.start()?;
-    store("{name: g, interval: 1s, align_evaluation_time_on_interval: true, rules: [{record: r, expr: '1'}]}")?
-        .success("store")?;
-    ensure!(store(STORED)?.status == 400);
-    server.stop()?;
-    let server = earlier.start()?;
-    until_shown(&address, "platform", "/api/v1/rules", r#""health":"ok""#)?;
-    server.stop()?;
-
-    write_tenants("allowed_source_tenants: [amber]")?;
-    let server = setup.start()?;
-    store(STORED)?.success("store")?;
-    server.stop()?;
-    write_tenants("")?;
-    let mut rejected = earlier.launch()?;
-    ensure!(
-        !rejected.exit(TIMEOUT)?.success() && rejected.log().contains("newer version of Narthex"),
-        "{}",
-        rejected.log()
-    );
-    let server = setup.start()?;
-    until_shown(&address, "platform", "/api/v1/rules", "source tenant amber is not in allowed_source_tenants")?;
-    server.stop()
 }

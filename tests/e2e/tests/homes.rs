@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::process::{self, Process};
 use e2e::write::{self, Series};
-use e2e::{api, features, released, wait};
+use e2e::{api, wait};
 use harness::{Client, now_ms};
 use rig::node::control_plane_flag;
 
@@ -198,34 +198,4 @@ fn another_group_without_a_quorum_fails_no_write_query_or_rule() -> Result<()> {
         ensure!(!String::from_utf8_lossy(&response.body).contains("warnings"), "{path}: {}", response.excerpt());
     }
     Ok(())
-}
-
-#[test]
-fn homes_wait_for_a_released_node_and_leave_the_way_back_open() -> Result<()> {
-    let Some(released) = released::version("0.6") else { return Ok(()) };
-    let folder = tempfile::tempdir()?;
-    let mut cluster = cluster(folder.path(), 2, "a: {}")?;
-    for name in cluster.names() {
-        cluster.run_by(&name, released.binary()?);
-    }
-    cluster.start_all()?;
-    for (binary, tenants, value) in
-        [(e2e::narthex::binary()?, "a: {groups: 1}", 1.0), (released.binary()?, "a: {}", 2.0)]
-    {
-        // The querier stays, and rejects the file with `groups`.
-        set_tenants(folder.path(), tenants)?;
-        for name in ["ruler-1", "ingester-1", "ingester-2"] {
-            cluster.stop(name)?;
-            cluster.run_by(name, binary.clone());
-            cluster.start(name)?;
-        }
-        wait::until_ok("only the querier holds up homes", PATIENCE, || {
-            let status = cluster.data_of("ruler-1", "/api/v1/status/cluster")?;
-            let homes = status["features"].as_array().into_iter().flatten().find(|feature| feature["name"] == "homes");
-            ensure!(!features::enabled(&status).contains("homes"));
-            ensure!(homes.is_none_or(|homes| homes["missing"] == serde_json::json!(["querier-1"])), "{homes:?}");
-            push(&cluster, "a", now_ms(), value)
-        })?;
-    }
-    check(&cluster, "a", "sum(min_over_time(m[1h]) + m)", 150.0)
 }

@@ -464,7 +464,7 @@ fn a_backlog_another_bucket_or_an_old_copy_rejects_the_takeover_and_a_backup_con
 
 #[test]
 fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version_has_run() -> Result<()> {
-    let Some(released) = released::version("0.4") else { return Ok(()) };
+    let Some(released) = released::newest() else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut site = Site::new(folder.path(), &[])?;
     let sample = |name| [Series::new(name, &[]).with_sample(now_ms(), 1.0)];

@@ -9,9 +9,9 @@ use anyhow::{Context, Result, ensure};
 use e2e::api::{self, Range};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::histogram::{Buckets, Hint, Histogram};
-use e2e::narthex::{START_TIMEOUT, Server, Setup, binary};
+use e2e::narthex::{Server, Setup, binary};
 use e2e::write::{self, STALE, Series};
-use e2e::{features, process, released, wait};
+use e2e::{features, process, wait};
 use harness::{Client, free_address, now_ms};
 use serde_json::Value;
 
@@ -325,32 +325,6 @@ fn check_is_whole(block: &Path) -> Result<()> {
     let files = ["meta.json", "index", "chunks/integers-000001.parquet", "chunks/times-000001.parquet"];
     ensure!(files.iter().all(|file| block.join(file).exists()) && !block.join("deletion-mark.json").exists());
     Ok(())
-}
-
-#[test]
-fn the_last_release_rejects_the_directory_and_deletes_no_parquet_block_of_a_shared_bucket() -> Result<()> {
-    let Some(released) = released::version("0.3") else { return Ok(()) };
-    let folder = tempfile::tempdir()?;
-    let folder = folder.path();
-    let binary = released.binary()?;
-    let (setup, block) = with_parquet_block(folder)?;
-    let mut old = Setup::narthex(&folder.join("new"))?.run_by(&binary).launch_with_log("old.log")?;
-    ensure!(!old.exit(START_TIMEOUT)?.success(), "{}", old.log_tail());
-    check_is_whole(&block)?;
-    ensure!(setup.start()?.number("sum_over_time(sales[30d])", now_ms())?.to_bits() == 7_f64.to_bits());
-
-    let (file, copy) = shared_bucket(folder, &block)?;
-    let sharing = Setup::narthex(&folder.join("sharing"))?.run_by(&binary).with_flag("--objstore.compact");
-    let sharing = sharing.with_flag(&format!("--objstore.config-file={}", file.display()));
-    let mut server = sharing.with_flag("--storage.tsdb.retention.time=2d").start()?;
-    wait::until_ok("its compactor has had a round", PATIENCE, || {
-        let status = api::get(&mut server.client, "/api/v1/status/cluster")?;
-        ensure!(status["compactors"][0]["lastRound"].is_number(), "{status}");
-        Ok(())
-    })?;
-    let response = api::query(&mut server.client, "sum_over_time(sales[30d])", now_ms())?;
-    ensure!(response.annotations.iter().any(|warning| warning.contains("cannot be read")), "{response:?}");
-    check_is_whole(&copy)
 }
 
 #[test]

@@ -4,8 +4,8 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
+use e2e::wait;
 use e2e::write::Series;
-use e2e::{released, wait};
 use harness::now_ms;
 use serde_json::Value;
 
@@ -96,27 +96,4 @@ fn a_closed_output_fails_only_the_commands_that_write() -> Result<()> {
         ensure!(output.status.code() == Some(expected), "{command}: {output:?}");
     }
     Ok(())
-}
-
-#[test]
-fn the_status_of_rules_travels_to_and_from_a_version_without_empty_selectors() -> Result<()> {
-    let Some(released) = released::version("0.4") else { return Ok(()) };
-    let folder = tempfile::tempdir()?;
-    let old = released.binary()?;
-    let new = Cluster::new(folder.path(), 0)?.binary().to_owned();
-    let mut cluster = Cluster::with_binary(&old, folder.path(), 1)?;
-    cluster.flag("ruler-1", "--cluster.replication-factor=1".to_owned());
-    cluster.flag("ruler-1", "--cluster.bootstrap-ingesters=1".to_owned());
-    cluster.add("ingester", "z1")?;
-    let old_querier = cluster.add("querier", "z1")?;
-    let new_querier = cluster.add("querier", "z1")?;
-    cluster.run_by(&new_querier, new.clone());
-    start(&mut cluster, folder.path())?;
-    until_empty(&cluster, &new_querier, None)?;
-
-    cluster.stop("ruler-1")?;
-    cluster.run_by("ruler-1", new);
-    cluster.start("ruler-1")?;
-    until_empty(&cluster, &new_querier, Some("queue{a=\"b\"}"))?;
-    until_empty(&cluster, &old_querier, None).map(drop)
 }

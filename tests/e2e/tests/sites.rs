@@ -112,5 +112,6 @@ fn check_return_of_receiver(meanwhile: impl Fn(&Cluster) -> Result<()>) -> Resul
     // A ruler without the hold resolves the alerts at its first evaluation.
     std::thread::sleep(Duration::from_secs(10));
     ensure!(alertmanager.resolved().is_empty(), "{:?}", alertmanager.resolved());
+    ensure!(!cluster.log("all-1").contains("Narthex was not running"), "{}", cluster.log("all-1"));
     Ok(())
 }

@@ -247,6 +247,8 @@ fn check_cluster_directories(released: &Released) -> Result<()> {
     cluster.start_all_unsettled()?;
     cluster.write("querier-1", &orders("after"))?;
     cluster.until_number("querier-1", "count(last_over_time(orders[1h]))", 2.0)?;
+    let status = cluster.data_of("querier-1", "/api/v1/status/cluster")?;
+    ensure!(features::are_defaults(&status), "{status}");
     if has_rules_api {
         wait::until_ok("the rule group is kept", PATIENCE, || cluster.get("ruler-1", GROUP)?.success(GROUP))?;
     }
@@ -258,30 +260,9 @@ fn a_cluster_starts_on_the_directories_of_a_released_one() -> Result<()> {
     released::all().iter().try_for_each(|one| check_cluster_directories(one).with_context(|| one.version.clone()))
 }
 
-/// The features that a binary knows, as a cluster of that binary lists them.
-fn features_of(binary: &Path) -> Result<BTreeSet<String>> {
-    let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
-    for name in cluster.names() {
-        cluster.run_by(&name, binary.to_path_buf());
-    }
-    cluster.start_all_unsettled()?;
-    Ok(features::listed(&cluster.data_of("querier-1", "/api/v1/status/cluster")?))
-}
-
 #[test]
-fn a_released_version_takes_its_directory_back() -> Result<()> {
-    // The downgrade window keeps the compact formats from version 0.4.
-    released::newest().into_iter().chain(released::version("0.4")).try_for_each(|released| check_way_back(&released))
-}
-
-/// Versions before tenants keep the snapshots of the head in `snapshots/`, which now belongs to the admin API.
-#[test]
-fn an_older_version_takes_its_directory_back_and_the_user_may_empty_the_folder_of_snapshots() -> Result<()> {
-    released::version("0.2").map_or(Ok(()), |released| check_way_back(&released))
-}
-
-fn check_way_back(released: &Released) -> Result<()> {
+fn the_last_release_takes_its_directory_back() -> Result<()> {
+    let Some(released) = released::newest() else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let now = now_ms();
     let current = Setup::narthex(folder.path())?;
@@ -302,7 +283,7 @@ fn check_way_back(released: &Released) -> Result<()> {
     let noise = (0..50_000).map(|_| char::from(random.pick(b"0123456789abcdefghijklmnopqrstuv")));
     let text = String::from_iter(noise) + &"x".repeat(150_000);
     let mut server = current.start()?;
-    // A plain snapshot is due after 700 of them, and a compact one after 2,800.
+    // A snapshot is due after 2,800 of them.
     for n in (0..2900).take_while(|_| first_segment.exists()) {
         push(&mut server, "filler", &format!("{n}{text}"))?;
     }
@@ -313,85 +294,69 @@ fn check_way_back(released: &Released) -> Result<()> {
     ensure!(server.number("count(orders)", now)? == 1.0, "back in the released version");
     push(&mut server, "orders", "after")?;
     server.stop()?;
-    let snapshots = current.data().join("snapshots");
-    let has_snapshots = snapshots.exists();
     let mut server = current.start()?;
-    if has_snapshots {
-        std::fs::remove_dir_all(snapshots)?;
+    ensure!(server.number("count(orders)", now)? == 2.0, "upgraded again");
+    server.stop()
+}
+
+#[test]
+fn the_last_release_joins_and_the_one_before_is_refused() -> Result<()> {
+    let Some((last, older)) = released::newest().zip(released::version("0.8")) else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
+    cluster.start_all_unsettled()?;
+    let late = cluster.add("distributor", "z1")?;
+    cluster.run_by(&late, last.binary()?);
+    cluster.start(&late)?;
+    cluster.write(&late, &[Series::new("orders", &[]).with_sample(now_ms(), 1.0)])?;
+    for role in ["distributor", "ruler"] {
+        let late = cluster.add(role, "z1")?;
+        cluster.run_by(&late, older.binary()?);
+        cluster.launch(&late)?;
+        cluster.until_says(&late, &format!("{late} runs a version before 0.9, which cannot join this cluster"))?;
     }
-    server.replace()?;
-    ensure!(server.number("count(orders)", now)? == 2.0, "without the folder of snapshots");
-    server.stop()
-}
-
-#[test]
-fn after_the_downgrade_window_a_released_version_rejects_the_directory_and_harms_nothing() -> Result<()> {
-    const NO_WAY_BACK: &str = "earlier versions cannot open this directory any more";
-    let Some(released) = released::version("0.4") else { return Ok(()) };
-    let folder = tempfile::tempdir()?;
-    let now = now_ms();
-    let current = Setup::narthex(folder.path())?;
-    let earlier = current.clone().run_by(&released.binary()?);
-    let push = |server: &mut Server, when: &str| {
-        write::push(&mut server.client, &[Series::new("orders", &[("when", when)]).with_sample(now, 1.0)])
-    };
-    let mut server = earlier.start()?;
-    push(&mut server, "before")?;
-    server.stop()?;
-
-    let mut server = current.clone().with_flag("--cluster.downgrade-window=1s").start()?;
-    push(&mut server, "meanwhile")?;
-    wait::until("the window has passed", PATIENCE, || Ok(server.process.log().contains(NO_WAY_BACK).then_some(())))?;
-    push(&mut server, "after")?;
-    server.kill()?;
-
-    let mut rejected = earlier.launch()?;
-    ensure!(!rejected.exit(PATIENCE)?.success(), "{}", rejected.log_tail());
-    let mut server = current.start()?;
-    ensure!(server.number("count(orders)", now)? == 3.0);
-    server.stop()
-}
-
-#[test]
-fn a_new_directory_has_no_downgrade_window() -> Result<()> {
-    let Some(released) = released::version("0.4") else { return Ok(()) };
-    let folder = tempfile::tempdir()?;
-    let current = Setup::narthex(folder.path())?;
-    current.start()?.stop()?;
-    let mut rejected = current.run_by(&released.binary()?).launch()?;
-    ensure!(!rejected.exit(PATIENCE)?.success(), "{}", rejected.log_tail());
     Ok(())
 }
 
 #[test]
-fn a_released_node_joins_only_if_it_can_read_messages_of_the_others() -> Result<()> {
-    for released in released::all() {
-        let folder = tempfile::tempdir()?;
-        let binary = released.binary()?;
-        let known = features_of(&binary)?;
-        let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
-        cluster.start_all_unsettled()?;
-        let enabled = wait::until_ok("a new cluster uses its features", PATIENCE, || {
-            let map = cluster.data_of("querier-1", "/api/v1/status/cluster")?;
-            ensure!(features::are_defaults(&map), "{map}");
-            let nodes = map["nodes"].as_array().context("nodes")?;
-            ensure!(nodes.iter().all(|node| node["version"].is_string()), "{map}");
-            Ok(features::enabled(&map))
-        })?;
-        if enabled.is_subset(&known) {
-            let late = cluster.add("distributor", "z1")?;
-            cluster.run_by(&late, binary);
-            cluster.start(&late).with_context(|| released.version.clone())?;
-            continue;
-        }
-        for role in ["distributor", "ruler"] {
-            let late = cluster.add(role, "z1")?;
-            cluster.run_by(&late, binary.clone());
-            cluster.launch(&late)?;
-            let rejected = format!("which the program of {late} does not read: run a newer version of Narthex there");
-            cluster.until_says(&late, &rejected).with_context(|| released.version.clone())?;
-        }
-    }
+fn a_rolling_upgrade_that_skips_a_release_stops_at_its_first_node() -> Result<()> {
+    let Some(older) = released::version("0.8") else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::with_binary(&older.binary()?, folder.path(), 1)?;
+    cluster.start("ruler-1")?;
+    let first = cluster.add("distributor", "z1")?;
+    cluster.run_by(&first, binary()?);
+    cluster.launch(&first)?;
+    let page = cluster.until_says(&first, "Upgrade all nodes to 0.9 first, or stop all of them")?;
+    ensure!(page.contains("is not ready"), "{page}");
+    let control_plane = format!("--cluster.control-plane={}", cluster.grpc("ruler-1"));
+    let checked = Command::new(binary()?).args(["admin", "check-restart", &control_plane]).output()?;
+    let reason = String::from_utf8_lossy(&checked.stderr);
+    ensure!(!checked.status.success() && reason.contains("ruler-1 runs version 0.8.0, which cannot run"), "{reason}");
+    Ok(())
+}
+
+/// The last release enables the features that an older cluster lacks only after its downgrade window.
+#[test]
+fn a_node_waits_for_required_features_until_a_ruler_of_its_version_leads() -> Result<()> {
+    let Some((last, older)) = released::newest().zip(released::version("0.4")) else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::with_binary(&older.binary()?, folder.path(), 1)?;
+    cluster.start("ruler-1")?;
+    let restart_ruler = |cluster: &mut Cluster, binary| {
+        cluster.stop("ruler-1")?;
+        cluster.run_by("ruler-1", binary);
+        cluster.start("ruler-1")
+    };
+    restart_ruler(&mut cluster, last.binary()?)?;
+    let node = cluster.add("distributor", "z1")?;
+    cluster.run_by(&node, binary()?);
+    cluster.launch(&node)?;
+    let page = cluster.until_says(&node, "this node waits for cluster features")?;
+    ensure!(page.contains("is not ready") && page.contains("stable-targets"), "{page}");
+    restart_ruler(&mut cluster, binary()?)?;
+    cluster.until_says(&node, "distributor is ready")?;
+    ensure!(features::are_defaults(&cluster.data_of(&node, "/api/v1/status/cluster")?));
     Ok(())
 }
 

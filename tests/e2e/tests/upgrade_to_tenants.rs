@@ -1,14 +1,13 @@
 //! Tenants and released versions: existing data, a cluster that is upgraded node by node, and the way back.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use e2e::cluster::{Cluster, PATIENCE};
+use e2e::cluster::PATIENCE;
 use e2e::narthex::{REQUEST_TIMEOUT, Setup};
 use e2e::released::{self, RecordedResponse, Released};
+use e2e::wait;
 use e2e::write::{self, Series};
-use e2e::{features, wait};
 use harness::{Client, Response, now_ms};
 use serde_json::{Value, json};
 
@@ -104,7 +103,7 @@ fn each_tenant_of_a_released_version_gets_the_same_answers() -> Result<()> {
 
 #[test]
 fn while_tenants_are_off_the_header_is_ignored_and_a_released_version_takes_the_directory_back() -> Result<()> {
-    let Some(released) = released::version("0.2") else { return Ok(()) };
+    let Some(released) = released::newest() else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(folder.path())?.with_flag("--web.enable-rules-api");
     let address = setup.address();
@@ -121,70 +120,4 @@ fn while_tenants_are_off_the_header_is_ignored_and_a_released_version_takes_the_
     check_metrics(&address, None, &["orders"])?;
     send(&address, None, "GET", "/config/v1/rules/shop/kept", &[])?.success("read the rule group")?;
     server.stop()
-}
-
-#[test]
-fn a_cluster_enables_tenants_when_its_last_released_node_is_upgraded() -> Result<()> {
-    let Some(released) = released::version("0.2") else { return Ok(()) };
-    let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
-    cluster.add("store", "z1")?;
-    let flag = tenants_flag(folder.path(), false)?;
-    for name in ["ingester-1", "querier-1", "store-1"] {
-        cluster.flag(name, flag.clone());
-    }
-    let last = cluster.add("distributor", "z1")?;
-
-    // A released ruler creates the cluster. A new one would enable its features at once, and reject the released node.
-    let binary = released.binary()?;
-    cluster.run_by("ruler-1", binary.clone());
-    cluster.run_by(&last, binary);
-    cluster.start_all_unsettled()?;
-    wait::until("the released node has joined", PATIENCE, || {
-        let nodes = cluster.data_of("ruler-1", "/api/v1/status/cluster")?["nodes"].to_string();
-        Ok(nodes.contains(&last).then_some(()))
-    })?;
-    let upgrade = |cluster: &mut Cluster, name: &str| {
-        cluster.stop(name)?;
-        cluster.run_by(name, e2e::narthex::binary()?);
-        cluster.flag(name, flag.clone());
-        cluster.start(name)
-    };
-    upgrade(&mut cluster, "ruler-1")?;
-    let address =
-        BTreeMap::from_iter(cluster.names().into_iter().map(|name| (name.clone(), cluster.http(&name).to_owned())));
-    let querier = &address["querier-1"];
-    let distributor = &address[&last];
-    until_pushed(distributor, Some("team-a"), "before")?;
-    tenants_flag(folder.path(), true)?;
-    let rejection = wait::until("the querier has read the file", PATIENCE, || {
-        let response = send(querier, Some("team-a"), "GET", "/api/v1/labels", &[])?;
-        Ok((response.status != 200).then_some(response))
-    })?;
-    ensure!(
-        rejection.status == 503 && rejection.excerpt().contains("tenants"),
-        "{}: {}",
-        rejection.status,
-        rejection.excerpt()
-    );
-    let response = push(querier, Some("team-a"), "refused")?;
-    ensure!(response.status == 503, "a named tenant got {}: {}", response.status, response.excerpt());
-    until_pushed(querier, None, "during")?;
-    wait::until_ok("the ruler says what it waits for", PATIENCE, || {
-        let problems = cluster.data_of("ruler-1", "/api/v1/status/problems")?.to_string();
-        let status = cluster.data_of("ruler-1", "/api/v1/status/cluster")?["features"].to_string();
-        ensure!(problems.contains("NarthexTenantsFileWaiting") && status.contains(&last), "{problems} {status}");
-        Ok(())
-    })?;
-    let enabled =
-        |cluster: &Cluster| cluster.data_of("ruler-1", "/api/v1/status/cluster").map(|s| features::enabled(&s));
-    ensure!(!enabled(&cluster)?.contains("tenants"), "tenants are enabled beside a released node");
-
-    upgrade(&mut cluster, &last)?;
-    until_pushed(distributor, Some("team-a"), "after")?;
-    check_metrics(querier, Some("team-a"), &["after"])?;
-    check_metrics(querier, Some("main"), &["before", "during"])?;
-    let enabled = enabled(&cluster)?;
-    ensure!(enabled.contains("tenants") && !enabled.contains("ha-pairs"), "{enabled:?}");
-    Ok(())
 }

@@ -9,7 +9,7 @@ use e2e::cluster::Cluster;
 use e2e::narthex::{Server, Setup, binary};
 use e2e::watchdog::Watchdog;
 use e2e::write::{self, Series};
-use e2e::{peer, process, released, wait};
+use e2e::{peer, process, wait};
 use harness::{Client, now_ms};
 use serde_json::Value;
 
@@ -305,23 +305,5 @@ fn the_last_use_outlives_a_restart_of_every_node_and_stays_with_its_tenant() -> 
     ensure!(check(&cluster)? == first);
     let report = api::get(&mut client(&cluster, "querier-1", "a"), USAGE)?;
     ensure!(metric(&report, "late")?["state"] == "used", "a querier that stops has lost a use: {report}");
-    Ok(())
-}
-
-#[test]
-fn nothing_is_unused_while_a_node_of_an_earlier_version_runs() -> Result<()> {
-    // That flag came with usage.
-    let Some(released) = released::version("0.3") else { return Ok(()) };
-    let folder = tempfile::tempdir()?;
-    let binary = released.binary()?;
-    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
-    for node in ["ruler-1", "ingester-1"] {
-        cluster.run_by(node, binary.clone());
-    }
-    cluster.start_all_unsettled()?;
-    cluster.write("querier-1", &[Series::new("idle", &[]).with_sample(now_ms(), 1.0)])?;
-    let report = cluster.data_of("querier-1", USAGE)?;
-    let idle = metric(&report, "idle")?;
-    ensure!(report["reason"] == "earlierVersion" && idle["state"] == "unknown" && idle["savedSeries"] == 0, "{report}");
     Ok(())
 }

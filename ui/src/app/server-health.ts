@@ -2,7 +2,7 @@
 import { countSeries } from '../api/instant';
 import { ApiError, request } from '../api/request';
 import type { ClusterStatus } from '../cluster/cluster-status';
-import { isDown, type TargetsResponse } from '../targets/targets-response';
+import type { TargetsResponse } from '../targets/targets-response';
 import type { Session } from '../tenants/session';
 import { Observable } from './observable';
 
@@ -83,8 +83,7 @@ async function countTargetsDown(): Promise<number> {
   if (!(await countSeries('up == 0'))) return 0;
   const params = { state: 'active', health: 'down', discoveredLabels: 'false' };
   const response = await orWithout(request<TargetsResponse>('targets', params));
-  // Older queriers ignore `health`.
-  return response?.data.activeTargets.filter(isDown).length ?? 0;
+  return response?.data.activeTargets.length ?? 0;
 }
 
 /** Undefined where the server does not have this part of the API. */

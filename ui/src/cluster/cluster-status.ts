@@ -2,7 +2,7 @@
 import type { Problem } from '../problems/problems';
 
 export interface ClusterStatus {
-  /** Absent in a single process, and from older nodes behind the same load balancer. */
+  /** Absent in a single process. */
   overview?: Overview;
   mode?: 'single' | 'cluster';
   /** The node that answers. */
@@ -22,9 +22,9 @@ export interface ClusterStatus {
   /** Why members are not replaced, partitions do not move, or no group is created. */
   replacementsWaiting?: string[];
   failover?: Failover | null;
-  /** Absent under an older leader. */
+  /** Absent until the leader has replied. */
   load?: { roles: RoleLoad[]; groups: GroupLoad[] };
-  /** Absent under an older leader. */
+  /** Absent until the leader has replied. */
   raftMembers?: { leader: string; voters: string[] };
   nodes?: ClusterNode[];
   machines?: Machine[];
@@ -78,7 +78,7 @@ export interface GroupLoad {
   share: number | null;
   /** When the series of moved partitions are freed, in milliseconds. */
   freedAt: number | null;
-  /** Why the group cannot fail over. Empty if it can, and null under an older leader. */
+  /** Why the group cannot fail over. Empty if it can. */
   failoverObstacle?: string | null;
 }
 

@@ -8,7 +8,7 @@ export interface Budget {
   bytesLimit: number;
 }
 
-/** Use and limit of each budget of memory, in the process that answers. An older version reports none. */
+/** Use and limit of each budget of memory, in the process that answers. */
 export function MemoryBudgets({ budgets = [] }: { budgets?: Budget[] }) {
   return (
     <>

@@ -9,7 +9,7 @@ export interface Job {
   targets: Target[];
   downCount: number;
   droppedCount: number;
-  /** Absent for scrapers up to version 0.5. */
+  /** Absent if no scraper has reported the job. */
   status?: JobStatus;
 }
 

@@ -18,7 +18,7 @@ export interface Target {
   scrapeTimeout: string;
   /** The node that scrapes it, in a cluster. */
   scraper?: string;
-  /** Absent if nothing is wrong, and for scrapers up to version 0.5. */
+  /** Absent if nothing is wrong. */
   details?: ScrapeDetails;
 }
 

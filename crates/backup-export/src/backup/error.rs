@@ -17,8 +17,6 @@ pub enum Error {
     },
     #[error("--url and --compactor-url lead to different clusters")]
     TwoClusters,
-    #[error("{0} (a querier of version 0.4 needs --compactor-url)")]
-    NoRoute(sample_transfer::Error),
     #[error("the server lists no tenant; check the token of --token-file, or the user of --http.config.file")]
     NoTenants,
     #[error("the server has no tenant {0} for these credentials")]

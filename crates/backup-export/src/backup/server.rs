@@ -89,10 +89,7 @@ impl BackupServer {
     }
 
     pub(crate) fn contents(&self) -> Result<TenantContents, Error> {
-        match self.get("/api/v1/backup") {
-            Err(error @ sample_transfer::Error::Rejected { status: 404, .. }) => Err(Error::NoRoute(error)),
-            responded => parse(responded?),
-        }
+        parse(self.get("/api/v1/backup")?)
     }
 
     pub(crate) fn files(&self, block: Ulid) -> Result<BlockFileSizes, Error> {
@@ -104,29 +101,18 @@ impl BackupServer {
     /// The tenants with blocks that a backup of the whole server lacks. Call it only before [`BackupServer::select`],
     /// because a request that names a tenant is not an operator's request.
     pub(crate) fn unlisted_tenants(&self) -> Result<Vec<String>, Error> {
-        match self.is_whole.then(|| self.blocks.get("/api/v1/status/tenants/unlisted")) {
-            // An earlier version has no such route.
-            None | Some(Err(sample_transfer::Error::Rejected { status: 404, .. })) => Ok(Vec::new()),
-            Some(responded) => parse(responded?),
-        }
+        if self.is_whole { parse(self.blocks.get("/api/v1/status/tenants/unlisted")?) } else { Ok(Vec::new()) }
     }
 
     /// Whether the server has recorded that all samples of a block were deleted.
     pub(crate) fn is_emptied(&self, block: Ulid) -> Result<bool, Error> {
-        match self.get(&format!("/api/v1/backup/emptied/{block}")) {
-            // An earlier version has no such route.
-            Err(sample_transfer::Error::Rejected { status: 404, .. }) => Ok(false),
-            responded => parse(responded?),
-        }
+        parse(self.get(&format!("/api/v1/backup/emptied/{block}"))?)
     }
 
     /// Updates the server's metric of the last backup.
     pub(crate) fn report_complete(&self) -> Result<(), Error> {
-        match self.blocks.send(Method::POST, "/api/v1/backup/complete", HeaderMap::new(), bytes::Bytes::new()) {
-            // An earlier version has no such route.
-            Ok(_) | Err(sample_transfer::Error::Rejected { status: 404 | 405, .. }) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        self.blocks.send(Method::POST, "/api/v1/backup/complete", HeaderMap::new(), bytes::Bytes::new())?;
+        Ok(())
     }
 
     /// Copies one of [`BackupServer::files`] into `folder`. `on_piece` gets the bytes of each piece.

@@ -148,13 +148,7 @@ fn put_float(out: &mut Vec<u8>, value: f64) {
 
 /// Writes a time, always with three decimals: pandas takes the format of a column from its first row.
 fn put_date(out: &mut Vec<u8>, at: i64) {
-    let ms = at.rem_euclid(1000);
-    out.extend_from_slice(date::format(TimestampMs(at - ms)).as_bytes());
-    out.pop();
-    let dot = out.len();
-    json::put_int(out, 1000 + ms);
-    out[dot] = b'.';
-    out.push(b'Z');
+    out.extend_from_slice(date::format_millis(TimestampMs(at)).as_bytes());
 }
 
 /// Prometheus multiplies the seconds as a float and cuts off the rest. Where that would lose a millisecond, a tenth of

@@ -14,8 +14,6 @@ pub enum Error {
     Folder(#[from] prometheus_import::ImportError),
     #[error("read a block")]
     Block(#[from] block::ReadError),
-    #[error("{0} (a querier of version 0.4 needs --compactor-url)")]
-    NoUploads(sample_transfer::Error),
     #[error("parse --match")]
     Selector(#[from] promql::ParseErrors),
     #[error("the import compares by remote read, which needs the right `read`, and a querier as --url")]

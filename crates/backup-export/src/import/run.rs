@@ -92,10 +92,7 @@ impl HistoryImport<'_> {
     /// Succeeds only if the server returns every sample that was not left out on purpose. `summary` is also valid after an
     /// error. Reports to standard error.
     pub fn run(&self, source: &ImportSource, summary: &mut ImportTotals) -> Result<(), Error> {
-        let limits = sample_transfer::upload_limits(self.uploads).map_err(|error| match error {
-            sample_transfer::Error::Rejected { status: 404, .. } => Error::NoUploads(error),
-            error => error.into(),
-        })?;
+        let limits = sample_transfer::upload_limits(self.uploads)?;
         let retention = DestinationRetention { limits, now: self.now };
         probe(self.queries, self.now).map_err(Error::NoComparison)?;
         let scratch =

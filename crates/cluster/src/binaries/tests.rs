@@ -79,13 +79,8 @@ fn a_feature_on_demand_waits_for_a_running_node_that_asks_and_for_no_window() {
     assert_eq!(due(&mut binaries, &cluster), [Feature::HaPairs]);
     binaries.on_demand(&node("q"), Features::default());
     assert_eq!(due(&mut binaries, &cluster), []);
-    let takeover = Features::default().with(Feature::Takeover);
-    binaries.on_demand(&node("q"), Features::ALL.except(takeover));
-    assert_eq!(due(&mut binaries, &cluster), Features::ON_DEMAND.except(takeover).iter().collect::<Vec<_>>());
-    binaries.on_demand(&node("q"), takeover);
-    assert_eq!(due(&mut binaries, &cluster), Features::AUTOMATIC.with(Feature::Takeover).iter().collect::<Vec<_>>());
-    cluster.set("q", NodeState::Left);
-    assert_eq!(due(&mut binaries, &cluster), []);
+    binaries.on_demand(&node("q"), Features::ALL);
+    assert_eq!(due(&mut binaries, &cluster), Features::ON_DEMAND.iter().collect::<Vec<_>>());
 }
 
 #[test]
@@ -100,14 +95,13 @@ fn a_lost_node_delays_a_feature_only_if_it_is_a_voter() {
 }
 
 #[test]
-fn versions_are_recorded_once_their_feature_is_enabled_and_when_they_change() {
+fn versions_are_recorded_when_they_change() {
     let mut cluster = cluster();
     let mut binaries = BinaryTracker::default();
     let version = |text: &str| NodeBinary { version: BinaryVersion::new(text), reads: Features::ALL };
     for name in ["i", "q", "r"] {
         report(&mut binaries, &cluster, name, &version("2.0.0"));
     }
-    assert_eq!(binaries.versions_due(cluster.map()), []);
     let command =
         binaries.pending(cluster.map(), &names("r"), Duration::ZERO, at(0))[0].command(cluster.map()).unwrap();
     cluster.apply(&command);

@@ -14,7 +14,7 @@ pub fn print_namespaces(namespaces: &BTreeMap<String, Vec<RuleGroup>>) -> String
     OutputValue::Map(namespaces.iter().map(|(name, of_name)| (name.clone(), groups(of_name))).collect()).print()
 }
 
-/// The YAML of a group that [`RuleGroup::to_stored`] has printed.
+/// The YAML of a stored group. Versions 0.8 and 0.9 store its alignment as a comment in the first line.
 pub fn yaml_of_stored(stored: &str) -> &str {
     stored.strip_prefix("# ").unwrap_or(stored)
 }
@@ -23,16 +23,6 @@ impl RuleGroup {
     /// Prints the group. [`super::parse_rule_group`] reads it.
     pub fn to_yaml(&self) -> String {
         self.encode().print()
-    }
-
-    /// Prints the group for the control plane. The alignment is stored as a comment: rulers up to version 0.7 reject its
-    /// key, and must still evaluate the group during a rolling upgrade and after a rollback.
-    pub fn to_stored(&self) -> String {
-        if !self.is_aligned {
-            return self.to_yaml();
-        }
-        let unaligned = RuleGroup { is_aligned: false, ..self.clone() };
-        format!("# {ALIGN_KEY}: true\n{}", unaligned.to_yaml())
     }
 
     fn encode(&self) -> OutputValue {

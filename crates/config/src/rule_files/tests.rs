@@ -155,13 +155,15 @@ fn groups_of_thanos_and_mimir_load() {
 }
 
 #[test]
-fn a_stored_group_keeps_its_sources_and_hides_its_alignment_from_released_rulers() {
+fn a_stored_group_keeps_its_sources_and_its_alignment() {
     let read = |text: &str| parse_rule_group("n", text, &CHECKS).unwrap();
     let group = read("{name: g, source_tenants: [b, '1'], align_evaluation_time_on_interval: true}");
     assert!(group.is_aligned && group.source_tenants.len() == 2);
     assert_eq!(read(&group.to_yaml()), group);
-    assert_eq!(read(super::yaml_of_stored(&group.to_stored())), group);
-    assert!(!read(&group.to_stored()).is_aligned);
+    assert_eq!(read(super::yaml_of_stored(&group.to_yaml())), group);
+    let unaligned = super::RuleGroup { is_aligned: false, ..group.clone() };
+    let released = format!("# align_evaluation_time_on_interval: true\n{}", unaligned.to_yaml());
+    assert_eq!(read(super::yaml_of_stored(&released)), group);
 }
 
 #[test]

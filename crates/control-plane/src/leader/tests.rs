@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cluster::{Address, BinaryVersion, Feature, Features, Incarnation, NodeId, NodeState, Role, Roles, Zone};
+use cluster::{Address, Feature, Features, Incarnation, NodeId, NodeState, Role, Roles, Zone};
 use futures::future::BoxFuture;
 use raft::{Options, RaftCallKind, RaftTransport, TransportError};
 use tempfile::TempDir;
@@ -237,34 +237,29 @@ async fn a_feature_waits_for_the_last_old_node_and_stays_enabled_under_each_lead
     let network = Arc::new(Mutex::new(FakeNetwork::default()));
     let rulers = three_rulers(&dirs, &network).await;
     let first = wait_for_leader(&rulers).await;
-    assert_eq!(missing(&first).await, NAMES, "no voter has sent a heartbeat");
+    check_cluster(&first).await;
+    assert_eq!(first.map().features(), Features::REQUIRED, "these wait for no heartbeat");
+    let feature = Feature::HaPairs;
+    let wanted = Features::default().with(feature);
+    let older = NodeBinary { reads: Features::ALL.except(wanted), ..NodeBinary::this() };
     for name in ["a", "b", "x"] {
         join(&first, name, NodeBinary::this()).await.unwrap();
     }
-    // A ruler and a node that run a released version without features.
     for name in ["c", "y"] {
-        join(&first, name, NodeBinary::default()).await.unwrap();
+        join(&first, name, older.clone()).await.unwrap();
     }
+    first.on_demand(&NodeId::new("x").unwrap(), wanted);
     assert_eq!(missing(&first).await, ["c", "y"]);
-    let version = BinaryVersion::new("2.0.0").unwrap();
-    let record =
-        ClusterCommand::RecordVersion { node: NodeId::new("x").unwrap(), incarnation: Incarnation(1), version };
-    let rejected = first.node.propose(record).await;
-    assert!(matches!(rejected, Err(ProposeError::NotEnabled(Feature::NodeVersions))), "{rejected:?}");
     join(&first, "c", NodeBinary::this()).await.unwrap();
     assert_eq!(missing(&first).await, ["y"]);
-    assert!(first.map().features().is_empty());
 
     // No feature is enabled while a voter is admitted.
     join(&first, "y", NodeBinary::this()).await.unwrap();
     let admitting = first.admit_voters().unwrap();
     check_cluster(&first).await;
-    assert!(first.map().features().is_empty());
+    assert!(!first.map().features().contains(feature));
     drop(admitting);
-    let has_all = |map: &ClusterMap| {
-        map.version_of(&NodeId::new("y").unwrap()).is_some() && map.features() == Features::AUTOMATIC
-    };
-    while !has_all(&first.map()) {
+    while !first.map().features().contains(feature) {
         check_cluster(&first).await;
     }
     assert!(first.admit_voters().is_ok());
@@ -274,11 +269,11 @@ async fn a_feature_waits_for_the_last_old_node_and_stays_enabled_under_each_lead
     let rest: Vec<_> = rulers.iter().filter(|ruler| !Arc::ptr_eq(ruler, &first)).cloned().collect();
     let second = wait_for_leader(&rest).await;
     assert_eq!(missing(&second).await, [""; 0]);
-    let rejected = join(&second, "z", NodeBinary::default()).await.unwrap_err().to_string();
-    let used = Features::AUTOMATIC;
-    let expected =
-        format!("this cluster uses {used}, which the program of z does not read: run a newer version of Narthex there");
-    assert_eq!(rejected, expected);
+    let rejected = join(&second, "z", older).await.unwrap_err().to_string();
+    assert!(rejected.starts_with("this cluster uses ha-pairs, which the program of z does not read"), "{rejected}");
+    let unsupported = NodeBinary { reads: Features::from_bits((1 << 20) - 1), ..NodeBinary::this() };
+    let rejected = join(&second, "z", unsupported).await.unwrap_err().to_string();
+    assert!(rejected.starts_with("z runs a version before 0.9"), "{rejected}");
     for ruler in &rulers {
         ruler.node.shutdown().await;
     }
@@ -290,7 +285,7 @@ async fn a_new_cluster_has_no_downgrade_window_under_its_second_leader() {
     let network = Arc::new(Mutex::new(FakeNetwork::default()));
     let rulers = three_rulers(&dirs, &network).await;
     let first = wait_for_leader(&rulers).await;
-    assert_eq!(missing(&first).await, NAMES);
+    check_cluster(&first).await;
     network.lock().cut = Some(first.node.peer().address);
     let rest: Vec<_> = rulers.iter().filter(|ruler| !Arc::ptr_eq(ruler, &first)).cloned().collect();
     let second = wait_for_leader(&rest).await;
@@ -299,13 +294,8 @@ async fn a_new_cluster_has_no_downgrade_window_under_its_second_leader() {
     let restarted = start_ruler(second.node.clone());
     for (leader, window) in [(&restarted, DOWNGRADE_WINDOW), (&*second, Duration::ZERO)] {
         check_cluster(leader).await;
-        assert_eq!(leader.pending()[0].downgrade_left, window);
+        assert_eq!(leader.downgrade_window(), window);
     }
-    for name in NAMES {
-        join(&second, name, NodeBinary::this()).await.unwrap();
-    }
-    check_cluster(&second).await;
-    assert!(second.map().features().contains(Feature::StableTargets));
     for ruler in &rulers {
         ruler.node.shutdown().await;
     }

@@ -36,7 +36,7 @@ impl Scraper {
             self.peers.cover().record_applied(&confirmation(1, 0).jobs);
             self.now_ms += 500;
             for peer in confirming {
-                self.respond(peer, WatchResponse::Confirmed(confirmation(1, self.now_ms)));
+                self.respond(peer, confirmation(1, self.now_ms));
             }
             if !self.is_map_current {
                 self.peers.on_outdated_map(self.now());
@@ -46,7 +46,7 @@ impl Scraper {
         }
     }
 
-    fn respond(&mut self, peer: &str, response: WatchResponse) {
+    fn respond(&mut self, peer: &str, response: ScraperConfirmation) {
         let silence = self.peers.on_response(&node(peer), response, self.now());
         self.reported.extend(silence.map(|silence| silence.peer.to_string()));
     }
@@ -109,11 +109,11 @@ fn a_peer_that_is_back_does_not_count_as_skipped_in_the_next_silence() {
 fn a_quick_restart_is_covered_until_the_loops_have_started() {
     let mut scraper = Scraper::new(&THREE);
     for _ in 0..2 {
-        scraper.respond("b1", WatchResponse::Confirmed(confirmation(2, 1200)));
+        scraper.respond("b1", confirmation(2, 1200));
         assert_eq!(scraper.covering(), ["b1"]);
     }
     scraper.peers.cover().record_applied(&confirmation(1, 0).jobs);
-    scraper.respond("b1", WatchResponse::Confirmed(confirmation(2, 1700)));
+    scraper.respond("b1", confirmation(2, 1700));
     assert_eq!(scraper.covering(), [""; 0]);
     assert_eq!(scraper.reported, ["b1"]);
 }
@@ -167,15 +167,6 @@ fn covering_stops_after_thirty_seconds_only_if_a_current_map_shows_the_peer_as_u
     // The peer fails, and its other watcher notices.
     scraper.report("b1", scraper.now_ms - 2000);
     assert_eq!((scraper.covering(), scraper.peers.problems(scraper.now()).len()), (vec!["b1"], 0));
-}
-
-#[test]
-fn a_peer_of_an_earlier_version_is_never_silent() {
-    let mut scraper = Scraper::new(&THREE);
-    scraper.run(5000, &["c1"]);
-    scraper.respond("b1", WatchResponse::Unsupported);
-    scraper.run(60_000, &["c1"]);
-    assert_eq!((scraper.covering().len(), scraper.peers.problems(scraper.now()).len()), (0, 0));
 }
 
 #[test]

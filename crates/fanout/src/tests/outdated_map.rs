@@ -10,8 +10,12 @@ use super::*;
 fn grown() -> (Fake, Arc<ClusterMap>) {
     let mut fake_cluster = FakeCluster::new(1, 5, 0);
     fake_cluster.write(40, 100);
+    // A group with a member that is down gets no partitions.
+    let cluster::Replica { node, incarnation } = replica(4, 1);
+    fake_cluster.decide(&ClusterCommand::SetNodeState { node: node.clone(), incarnation, state: NodeState::Down });
     let before = fake_cluster.map();
     fake_cluster.decide(&ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen: before.version() });
+    fake_cluster.decide(&ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Up });
     fake_cluster
         .decide(&ClusterCommand::MovePartitions { since: TimestampMs(0), owners: vec![(PartitionId(0), GroupId(4))] });
     (fake(fake_cluster), before)

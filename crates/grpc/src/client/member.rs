@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use batch::{Batch, DefinedSeries, ParseError, SeriesIndex, ShortIdBytes};
 use bytes::Bytes;
-use cluster::{ClusterMap, Feature, Replica as ReplicaId};
+use cluster::{ClusterMap, Replica as ReplicaId};
 use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs};
 use proto::Channel;
 use proto::v1::ingester_client::IngesterClient;
@@ -75,29 +75,21 @@ pub(super) fn client(link: &NodeLink) -> IngesterClient<Channel> {
     IngesterClient::new(link.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
+fn message(batch: &Batch, id_bytes: ShortIdBytes) -> Bytes {
+    batch.to_message(id_bytes, &mut DefinedSeries::default())
+}
+
 impl Remote {
-    fn is_compact(&self) -> bool {
-        self.map.borrow().features().contains(Feature::CompactFormats)
-    }
-
-    fn message(&self, batch: &Batch, id_bytes: ShortIdBytes) -> Bytes {
-        if self.is_compact() {
-            batch.to_message(id_bytes, &mut DefinedSeries::default())
-        } else {
-            batch.bytes().clone()
-        }
-    }
-
     async fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> Result<Vec<Option<PushReply>>, RpcError> {
         let link = &self.replication_link;
         let timeout = link.limits.push_timeout;
         let call = async {
-            let messages = Vec::from_iter(batches.iter().map(|batch| self.message(batch, self.id_bytes.get())));
+            let messages = Vec::from_iter(batches.iter().map(|batch| message(batch, self.id_bytes.get())));
             self.traffic.pushed_bytes.inc_by(messages.iter().map(|message| message.len() as u64).sum());
             client(link).push_many(link.framed(&(entry, messages), timeout)).await
         };
         let mut replies = Vec::with_capacity(batches.len());
-        for response in link.many("PushMany", timeout, call).await? {
+        for response in link.unary::<Vec<_>>(timeout, call).await? {
             replies.push(match response {
                 Some(PushResponse::Replied(reply)) => {
                     self.id_bytes.record_hit();
@@ -110,11 +102,11 @@ impl Remote {
     }
 
     async fn push(&self, entry: GroupEntry, batch: Batch) -> Result<PushReply, RpcError> {
-        let mut response = self.push_message(&entry, self.message(&batch, self.id_bytes.get())).await?;
+        let mut response = self.push_message(&entry, message(&batch, self.id_bytes.get())).await?;
         if response == PushResponse::SendFullIds {
             self.id_bytes.record_miss();
             self.traffic.id_misses.inc();
-            response = self.push_message(&entry, self.message(&batch, ShortIdBytes::FULL)).await?;
+            response = self.push_message(&entry, message(&batch, ShortIdBytes::FULL)).await?;
         } else {
             self.id_bytes.record_hit();
         }
@@ -176,7 +168,7 @@ impl Remote {
         let link = &self.replication_link;
         let timeout = link.limits.stream_timeout;
         let id_bytes = if known.is_some() { short_ids::FETCHED } else { ShortIdBytes::FULL };
-        let short_id_bytes = self.is_compact().then_some(id_bytes.get() as u32);
+        let short_id_bytes = Some(id_bytes.get() as u32);
         let request = link.framed_with(fetch, RequestFields { short_id_bytes, ..Default::default() }, timeout);
         let mut client = client(link);
         let (batch_count, reading) = link.clone().stream::<Option<usize>>(timeout, client.fetch(request)).await?;
@@ -313,27 +305,20 @@ impl Member for RemoteMember {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&(entry, request), timeout);
             let mut client = client(&link);
-            match link.stream_if_known::<Option<ChangesReply>>(timeout, client.changes(request)).await? {
-                Some((reply, reading)) => reading.collect::<bool>().await.map(|_| reply),
-                None => Ok(None),
-            }
+            let (reply, reading) = link.stream(timeout, client.changes(request)).await?;
+            reading.collect::<bool>().await.map(|_| reply)
         })
     }
 
-    fn sending(&self, status: SendingStatus) -> RpcFuture<Option<SendingStatus>> {
+    fn sending(&self, status: SendingStatus) -> RpcFuture<SendingStatus> {
         let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
             let mut client = client(&link);
             let fields = RequestFields { sending_shards: shards_of(&status), ..Default::default() };
-            let mut shards = Vec::new();
-            let call = async {
-                let mut response = client.sending(link.framed_with(&status, fields, timeout)).await?;
-                shards = response.get_mut().fields.take().unwrap_or_default().sending_shards;
-                Ok(response)
-            };
-            let reply = link.unary_if_known::<Option<SendingStatus>>(timeout, call).await?;
-            Ok(reply.flatten().map(|theirs| with_shards(theirs, &shards)))
+            let call = client.sending(link.framed_with(&status, fields, timeout));
+            let (theirs, fields) = link.unary_with_fields::<Option<SendingStatus>>(timeout, call).await?;
+            Ok(with_shards(theirs.ok_or_else(|| link.rpc_error(&"the reply has no status"))?, &fields.sending_shards))
         })
     }
 
@@ -355,17 +340,15 @@ impl Member for RemoteMember {
         entry: GroupEntry,
         tenant: TenantId,
         range: TimeRange,
-    ) -> RpcFuture<Option<(ReadReply, PartitionSet)>> {
+    ) -> RpcFuture<(ReadReply, PartitionSet)> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
             let request = link.framed(&(entry, tenant, range), timeout);
             let mut client = client(&link);
-            let Some((held, reading)) = link.stream_if_known(timeout, client.partitions(request)).await? else {
-                return Ok(None);
-            };
+            let (held, reading) = link.stream(timeout, client.partitions(request)).await?;
             reading.collect::<bool>().await?;
-            Ok(Some(held))
+            Ok(held)
         })
     }
 
@@ -398,10 +381,8 @@ impl Member for RemoteMember {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&true, timeout);
             let mut client = client(&link);
-            match link.stream_if_known::<Option<TimestampMs>>(timeout, client.outage(request)).await? {
-                Some((since, reading)) => reading.collect::<bool>().await.map(|_| since),
-                None => Ok(None),
-            }
+            let (since, reading) = link.stream(timeout, client.outage(request)).await?;
+            reading.collect::<bool>().await.map(|_| since)
         })
     }
 
@@ -423,10 +404,8 @@ impl Member for RemoteMember {
             let timeout = link.limits.stream_timeout;
             let request = link.framed(&tenants, timeout);
             let mut client = client(&link);
-            match link.stream_if_known::<bool>(timeout, client.tenant_limits(request)).await? {
-                Some((_, reading)) => reading.collect().await,
-                None => Ok(Vec::new()),
-            }
+            let (_, reading) = link.stream::<bool>(timeout, client.tenant_limits(request)).await?;
+            reading.collect().await
         })
     }
 

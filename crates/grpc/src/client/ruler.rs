@@ -7,12 +7,12 @@ use bytes::Bytes;
 use model::TenantId;
 use proto::Channel;
 use proto::v1::rules_client::RulesClient;
-use role_api::{EvaluatingNode, RpcError, RpcFuture, RulerStatus, RulesApiRequest, RulesApiResponse};
+use role_api::{EvaluatingNode, RpcFuture, RulerStatus, RulesApiRequest, RulesApiResponse};
 
 use super::NodeLink;
 use crate::MESSAGE_BYTES_MAX;
 use crate::empty_selectors::{decode_extended, with_header};
-use crate::record::{WireRecord, decode};
+use crate::record::decode;
 use crate::{deliveries, held_alerts, source_tenants};
 
 /// Calls the service `Rules` of one node.
@@ -29,30 +29,14 @@ impl EvaluatingNode for RemoteRuler {
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
             let mut client = client(&link);
-            let is_anonymous = tenants == [TenantId::anonymous()];
-            let (is_plain, mut reading) = if is_anonymous {
-                link.clone()
-                    .stream::<bool>(
-                        timeout,
-                        client.status(with_header(deliveries::with_header(link.framed(&true, timeout)))),
-                    )
-                    .await?
-            } else {
-                let call =
-                    client.status_of_tenants(with_header(deliveries::with_header(link.framed(&tenants, timeout))));
-                link.clone().stream::<bool>(timeout, call).await?
-            };
+            let request = with_header(deliveries::with_header(link.framed(&tenants, timeout)));
+            let (_, mut reading) = link.clone().stream::<bool>(timeout, client.status_of_tenants(request)).await?;
             let held = std::mem::take(&mut reading.held_alerts);
             let loaded = std::mem::take(&mut reading.loaded_rule_groups);
             let sources = std::mem::take(&mut reading.source_tenants);
             let (sent, reply) =
                 deliveries::unwrap(&reading.collect().await?).map_err(|error| link.rpc_error(&error))?;
-            let pieces = [reply];
-            let mut status: Vec<RulerStatus> = match (is_plain, is_anonymous) {
-                (false, _) => decode_extended(&pieces[0]).map_err(|error| link.rpc_error(&error)),
-                (true, true) => Ok(vec![decode_pieces(&link, &pieces)?]),
-                (true, false) => decode_pieces(&link, &pieces),
-            }?;
+            let mut status = decode_extended(&reply).map_err(|error| link.rpc_error(&error))?;
             deliveries::set(&status, sent);
             held_alerts::set(&mut status, held);
             source_tenants::set(&mut status, sources);
@@ -78,17 +62,9 @@ impl EvaluatingNode for RemoteRuler {
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
             let mut client = client(&link);
-            let (_, reading) = if tenant.is_anonymous() {
-                link.clone().stream::<bool>(timeout, client.configure(link.framed(&request, timeout))).await?
-            } else {
-                let call = client.configure_tenant(link.framed(&(tenant, request), timeout));
-                link.clone().stream::<bool>(timeout, call).await?
-            };
-            decode_pieces(&link, &reading.collect().await?)
+            let call = client.configure_tenant(link.framed(&(tenant, request), timeout));
+            let (_, reading) = link.clone().stream::<bool>(timeout, call).await?;
+            decode(&Bytes::from(reading.collect::<Bytes>().await?.concat())).map_err(|error| link.rpc_error(&error))
         })
     }
-}
-
-fn decode_pieces<R: WireRecord>(link: &NodeLink, pieces: &[Bytes]) -> Result<R, RpcError> {
-    decode(&Bytes::from(pieces.concat())).map_err(|error| link.rpc_error(&error))
 }

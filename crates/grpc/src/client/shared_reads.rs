@@ -21,7 +21,7 @@ const WAIT_MAX: Duration = Duration::from_millis(50);
 /// Larger matchers get a call of their own. A round must fit a message, and the replica compiles all its patterns first.
 const MATCHER_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2 / SELECTIONS_MAX;
 
-/// A response for each request. Empty if the replica has an earlier version.
+/// A response for each request.
 type Responses<R> = Result<Arc<Vec<R>>, RpcError>;
 
 /// Rules have rounds of their own, so that no dashboard delays them.
@@ -85,7 +85,7 @@ async fn select_many(link: Arc<NodeLink>, entry: GroupEntry, requests: Vec<Selec
     let timeout = requests.iter().map(|request| link.time_for(request)).max().unwrap_or_default();
     let fields = narrowed_by::encode_request_fields(&requests);
     let request = link.framed_with(&(entry, requests), fields, timeout);
-    link.many("SelectMany", timeout, client(&link).select_many(request)).await.map(Arc::new)
+    link.unary(timeout, client(&link).select_many(request)).await.map(Arc::new)
 }
 
 async fn changes_many(
@@ -95,5 +95,5 @@ async fn changes_many(
 ) -> Responses<Option<ChangesReply>> {
     let timeout = link.limits.short_timeout;
     let request = link.framed(&(entry, requests), timeout);
-    link.many("ChangesMany", timeout, client(&link).changes_many(request)).await.map(Arc::new)
+    link.unary(timeout, client(&link).changes_many(request)).await.map(Arc::new)
 }

@@ -1,9 +1,7 @@
 //! A store in another process.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures::TryFutureExt;
 use model::{TenantId, TimeRange, TimestampMs};
 use proto::Channel;
 use proto::v1::store_client::StoreClient;
@@ -13,7 +11,6 @@ use role_api::{
     BlockOutline, LabelRequest, ManifestReply, RpcFuture, Store, StoreLabels, StoreSeries, TenantBlockIndex,
 };
 use storage::SelectRequest;
-use tonic::Code;
 
 use super::NodeLink;
 use crate::narrowed_by;
@@ -67,7 +64,7 @@ impl Store for RemoteStore {
         Box::pin(async move {
             let request = ManifestsRequest { to: Some(link.to.clone()), tenant: tenant.as_str().to_owned(), names };
             let request = link.request(request, link.limits.short_timeout);
-            let response = link.channel.unknown_methods.call("Manifests", client(&link).manifests(request)).await;
+            let response = client(&link).manifests(request).await;
             let reply = response.map_err(|status| link.rpc_error(&status))?.into_inner();
             Ok(reply.manifests.into_iter().filter_map(decode_manifest).collect())
         })
@@ -79,10 +76,8 @@ impl Store for RemoteStore {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&blocks, timeout);
             let mut client = client(&link);
-            match link.stream_if_known::<bool>(timeout, client.describe(request)).await? {
-                Some((_, reading)) => reading.collect().await,
-                None => Ok(Vec::new()),
-            }
+            let (_, reading) = link.stream::<bool>(timeout, client.describe(request)).await?;
+            reading.collect().await
         })
     }
 
@@ -90,18 +85,9 @@ impl Store for RemoteStore {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
-            let requested = (tenant, range);
+            let request = link.framed(&(tenant, range), timeout);
             let mut client = client(&link);
-            let mut is_older = false;
-            let call = client.full_index(link.framed(&requested, timeout));
-            let call = call.inspect_err(|status| is_older = status.code() == Code::Unimplemented);
-            let full = link.clone().stream(timeout, call).await;
-            if is_older {
-                let request = link.framed(&requested, timeout);
-                let (age, reading) = link.stream::<Duration>(timeout, client.index(request)).await?;
-                return Ok(TenantBlockIndex { entries: reading.collect().await?, age, ..TenantBlockIndex::default() });
-            }
-            let ((age, imported, foreign), reading) = full?;
+            let ((age, imported, foreign), reading) = link.stream(timeout, client.full_index(request)).await?;
             Ok(TenantBlockIndex { entries: reading.collect().await?, age, imported, foreign })
         })
     }

@@ -7,7 +7,6 @@ use futures::{FutureExt, StreamExt};
 use proto::v1::tasks_client::TasksClient;
 use role_api::{TaskMessage, TaskNode, TaskRequest};
 use tokio::time::Instant;
-use tonic::Code;
 
 use super::{Messages, NodeLink, ReadError};
 use crate::MESSAGE_BYTES_MAX;
@@ -27,7 +26,6 @@ impl TaskNode for RemoteTaskNode {
                 Ok(response) => {
                     return task_messages(Messages::Stream { stream: Box::new(response.into_inner()), deadline });
                 }
-                Err(status) if status.code() == Code::Unimplemented => "its version runs no tasks".to_owned(),
                 Err(status) => ReadError::from(status).to_string(),
             };
             futures::stream::iter([TaskMessage::Rejected(reason)]).boxed()

@@ -13,16 +13,14 @@ use crate::MESSAGE_BYTES_MAX;
 pub(crate) struct RemoteUsage(pub(crate) Arc<NodeLink>);
 
 impl UsageNode for RemoteUsage {
-    fn exchange(&self, request: Bytes) -> RpcFuture<Option<Bytes>> {
+    fn exchange(&self, request: Bytes) -> RpcFuture<Bytes> {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
             let mut client = UsageClient::new(link.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
             let call = client.exchange(link.framed(&request, timeout));
-            let Some((_, reading)) = link.clone().stream_if_known::<bool>(timeout, call).await? else {
-                return Ok(None);
-            };
-            Ok(Some(reading.collect::<Bytes>().await?.concat().into()))
+            let (_, reading) = link.clone().stream::<bool>(timeout, call).await?;
+            Ok(reading.collect::<Bytes>().await?.concat().into())
         })
     }
 }

@@ -162,7 +162,7 @@ mod tests {
 
     use super::*;
     use crate::deliveries;
-    use crate::empty_selectors::{Extras, decode_extended};
+    use crate::empty_selectors::{decode_extended, encode_extended};
     use crate::record::{decode, encode};
 
     #[test]
@@ -221,14 +221,13 @@ mod tests {
             [Delivery::Taken { alertmanager: "a".into() }, failed, Delivery::Dropped, Delivery::NoAlertmanager]
         {
             delivery_of(&status).set(std::time::Instant::now(), delivery.clone());
-            let wrapped = deliveries::wrap(Some(deliveries::collect(std::slice::from_ref(&status))), encode(&status));
+            let wrapped = deliveries::wrap(deliveries::collect(std::slice::from_ref(&status)), encode(&status));
             let (sent, reply) = deliveries::unwrap(&[wrapped]).unwrap();
             assert_eq!(reply, bytes, "released versions read this record");
             let read = [decode::<RulerStatus>(&reply).unwrap()];
             deliveries::set(&read, sent);
             assert_eq!(delivery_of(&read[0]).get(), Some(delivery));
         }
-        assert_eq!(deliveries::unwrap(std::slice::from_ref(&bytes)).unwrap(), (Vec::new(), bytes.clone()));
 
         let mut held = [status.clone(), status.clone()];
         let mut read = held.clone();
@@ -256,10 +255,6 @@ mod tests {
         let diagnosis = Diagnosis { at: TimestampMs(9), reasons };
         Arc::make_mut(&mut diagnosed.groups[0]).rules[0].diagnosis = Some(Arc::new(diagnosis));
         let all = vec![status.clone(), diagnosed];
-        let sent = |extras: Extras| decode_extended(&extras.encode(all.clone())).unwrap();
-        assert_eq!(sent(Extras::Diagnoses), all);
-        assert_eq!(sent(Extras::EmptySelectors), [status, hinted]);
-        let released = Extras::EmptySelectors.encode(all.clone());
-        assert!(decode::<(Vec<RulerStatus>, Vec<Vec<EmptySelector>>)>(&released).is_ok());
+        assert_eq!(decode_extended(&encode_extended(all.clone())).unwrap(), all);
     }
 }

@@ -25,7 +25,7 @@ use crate::entries::{EntryName, ReceivedEntries};
 use crate::message_stream::{messages, series_messages};
 use crate::record::{PushResponse, ReadReplies, encode, split_large};
 use crate::record::{shards_of, with_shards};
-use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, map_header, narrowed_by, short_ids};
+use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, map_summary, narrowed_by};
 
 /// Maximum length of all batches that the member is processing. Further pushes are rejected as overload.
 const PUSH_BYTES_MAX: usize = 128 << 20;
@@ -91,7 +91,7 @@ impl IngesterService {
     /// Names this node's cluster map in the response to a read.
     fn with_map(&self, mut call: AdmittedCall) -> AdmittedCall {
         if let Some(map) = self.map.as_ref().map(|map| map.borrow().clone()) {
-            map_header::write(&map, &mut call);
+            map_summary::write(&map, &mut call);
         }
         call
     }
@@ -217,10 +217,8 @@ impl Ingester for IngesterService {
     }
 
     async fn fetch(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let in_header = short_ids::read_header(request.metadata());
         let (call, fetch) = self.replication_gate.admit::<FetchRequest>(request)?;
-        let in_field = call.request_fields.as_ref().and_then(|fields| fields.short_id_bytes);
-        let id_bytes = in_field.map(|bytes| ShortIdBytes::new(bytes as usize)).or(in_header);
+        let id_bytes = call.request_fields.short_id_bytes.map(|bytes| ShortIdBytes::new(bytes as usize));
         let fetched = call.wait(self.member.fetch(fetch)).await?;
         let batch_count = fetched.as_ref().map(|fetched| fetched.batches.len());
         let batches = fetched.map(|fetched| [fetched.batches, fetched.definitions].concat()).unwrap_or_default();
@@ -269,13 +267,9 @@ impl Ingester for IngesterService {
     async fn vouch(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
         let (mut call, (entry, range, after)) =
             self.replication_gate.admit::<(GroupEntry, TimeRange, Position)>(request)?;
-        let mut voucher = call.wait(self.member.vouch(entry, range, after)).await?;
+        let voucher = call.wait(self.member.vouch(entry, range, after)).await?;
         if let Some(VoucherExtent { to, end }) = voucher.page {
             call.reply_fields.get_or_insert_default().voucher_page = Some(VoucherPage { to, end });
-            // A caller of a released version would mistake one page for the whole list.
-            if to < end && call.request_fields.is_none() {
-                voucher.holds = None;
-            }
         }
         self.with_map(call).respond(&voucher)
     }
@@ -299,15 +293,15 @@ impl Ingester for IngesterService {
 
     async fn sending(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
         let (mut call, status) = self.replication_gate.admit::<SendingStatus>(request)?;
-        let shards = call.request_fields.take().unwrap_or_default().sending_shards;
+        let shards = std::mem::take(&mut call.request_fields.sending_shards);
         let own = call.wait(self.member.sending(with_shards(status, &shards))).await?;
-        call.reply_fields.get_or_insert_default().sending_shards = own.as_ref().map(shards_of).unwrap_or_default();
-        call.respond(&own)
+        call.reply_fields.get_or_insert_default().sending_shards = shards_of(&own);
+        call.respond(&Some(own))
     }
 
     async fn labels(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (entry, mut request)) = self.gate.admit_matchers::<(GroupEntry, LabelRequest)>(request).await?;
-        request.query.limit = call.request_fields.as_ref().and_then(|fields| fields.label_limit?.try_into().ok());
+        request.query.limit = call.request_fields.label_limit.and_then(|limit| limit.try_into().ok());
         let labelled = call.wait(self.member.labels(entry, request)).await?;
         Ok(self.with_map(call).stream(messages(&labelled.reply, labelled.values)))
     }
@@ -315,7 +309,6 @@ impl Ingester for IngesterService {
     async fn partitions(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (entry, tenant, range)) = self.gate.admit::<(GroupEntry, TenantId, TimeRange)>(request)?;
         let held = call.wait(self.member.partitions(entry, tenant, range)).await?;
-        let held = held.ok_or_else(|| Status::unimplemented("this member reports no partitions"))?;
         Ok(self.with_map(call).stream(messages(&held, Vec::<bool>::new())))
     }
 

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use model::TenantId;
 use proto::v1::rules_server::{Rules, RulesServer};
 use proto::v1::{PeerReply, PeerRequest};
@@ -11,8 +10,8 @@ use tonic::{Request, Response, Status};
 
 use super::{AdmittedCall, CallGate, ReplyStream, ServingNode, pieces};
 use crate::MESSAGE_BYTES_MAX;
-use crate::deliveries::{self, Deliveries};
-use crate::empty_selectors::Extras;
+use crate::deliveries;
+use crate::empty_selectors::encode_extended;
 use crate::held_alerts;
 use crate::message_stream::messages;
 use crate::record::encode;
@@ -41,31 +40,15 @@ impl Rules for RulesService {
     type ConfigureTenantStream = ReplyStream;
 
     async fn status(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let extras = Extras::from_request(&request);
-        let with_deliveries = deliveries::are_wanted(&request);
-        let (mut call, _) = self.gate.admit::<bool>(request)?;
-        let mut status = call.wait(self.ruler.status(&[TenantId::anonymous()])).await?;
-        add_reply_fields(&mut call, &status);
-        let sent = with_deliveries.then(|| deliveries::collect(&status));
-        reply_status(call, extras.is_none(), sent, move || match extras {
-            None => encode(&status.pop().unwrap_or_default()),
-            Some(extras) => extras.encode(status),
-        })
-        .await
+        let (call, _) = self.gate.admit::<bool>(request)?;
+        let status = call.wait(self.ruler.status(&[TenantId::anonymous()])).await?;
+        reply_status(call, status).await
     }
 
     async fn status_of_tenants(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let extras = Extras::from_request(&request);
-        let with_deliveries = deliveries::are_wanted(&request);
-        let (mut call, tenants) = self.gate.admit::<Vec<TenantId>>(request)?;
+        let (call, tenants) = self.gate.admit::<Vec<TenantId>>(request)?;
         let status = call.wait(self.ruler.status(&tenants)).await?;
-        add_reply_fields(&mut call, &status);
-        let sent = with_deliveries.then(|| deliveries::collect(&status));
-        reply_status(call, extras.is_none(), sent, move || match extras {
-            None => encode(&status),
-            Some(extras) => extras.encode(status),
-        })
-        .await
+        reply_status(call, status).await
     }
 
     async fn announce(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
@@ -86,21 +69,15 @@ impl Rules for RulesService {
     }
 }
 
-fn add_reply_fields(call: &mut AdmittedCall, status: &[RulerStatus]) {
+async fn reply_status(mut call: AdmittedCall, status: Vec<RulerStatus>) -> Result<Response<ReplyStream>, Status> {
     let fields = call.reply_fields.get_or_insert_default();
-    fields.held_alerts = held_alerts::collect(status);
-    fields.source_tenants = source_tenants::collect(status);
+    fields.held_alerts = held_alerts::collect(&status);
+    fields.source_tenants = source_tenants::collect(&status);
     fields.loaded_rule_groups = status.iter().map(|tenant| tenant.loaded_groups.map_or(0, u32::from)).collect();
-}
-
-/// Encodes on a thread that may block, because ten thousand alerts take tens of milliseconds.
-async fn reply_status(
-    call: AdmittedCall,
-    is_plain: bool,
-    sent: Option<Deliveries>,
-    encode: impl FnOnce() -> Bytes + Send + 'static,
-) -> Result<Response<ReplyStream>, Status> {
-    let encoded = tokio::task::spawn_blocking(move || deliveries::wrap(sent, encode())).await;
-    let encoded = encoded.map_err(|panicked| Status::internal(panicked.to_string()))?;
-    Ok(call.stream(messages(&is_plain, pieces(&encoded))))
+    // Ten thousand alerts take tens of milliseconds.
+    let encode = move || deliveries::wrap(deliveries::collect(&status), encode_extended(status));
+    let encoded =
+        tokio::task::spawn_blocking(encode).await.map_err(|panicked| Status::internal(panicked.to_string()))?;
+    // Queriers of version 0.9 expect this head.
+    Ok(call.stream(messages(&false, pieces(&encoded))))
 }

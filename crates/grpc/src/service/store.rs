@@ -7,8 +7,8 @@ use model::{TenantId, TimeRange};
 use proto::v1::store_server::{Store as StoreRpc, StoreServer};
 use proto::v1::{ManifestsReply, ManifestsRequest, PeerReply, PeerRequest, TenantManifest};
 use replication::manifest::BlockName;
-use role_api::{IndexEntry, LabelRequest, Store, StoreSeries, TenantBlockIndex};
-use storage::{ForeignBlocks, ForeignCause, SelectRequest};
+use role_api::{LabelRequest, Store, StoreSeries, TenantBlockIndex};
+use storage::SelectRequest;
 use tonic::{Request, Response, Status};
 
 use super::{CallGate, ReplyStream, ServingNode};
@@ -40,7 +40,6 @@ impl StoreRpc for StoreService {
     type SelectStream = ReplyStream;
     type LabelsStream = ReplyStream;
     type DescribeStream = ReplyStream;
-    type IndexStream = ReplyStream;
     type FullIndexStream = ReplyStream;
 
     async fn select(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
@@ -86,21 +85,6 @@ impl StoreRpc for StoreService {
         let (call, blocks) = self.gate.admit::<Vec<BlockName>>(request)?;
         let outlines = call.wait(self.store.describe(blocks)).await?;
         Ok(call.stream(messages(&true, outlines)))
-    }
-
-    async fn index(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (tenant, range)) = self.gate.admit::<(TenantId, TimeRange)>(request)?;
-        let TenantBlockIndex { mut entries, age, foreign, .. } = call.wait(self.store.index(tenant, range)).await?;
-        // Queriers that call this method support only external labels, so they must treat these blocks as unreadable.
-        let unreadable = |blocks: ForeignBlocks| IndexEntry {
-            block: blocks.block,
-            origin: None,
-            range: blocks.range,
-            unreadable: Some(blocks.to_string()),
-        };
-        entries
-            .extend(foreign.into_iter().filter(|blocks| blocks.cause == ForeignCause::ExternalLabels).map(unreadable));
-        Ok(call.stream(messages(&age, entries)))
     }
 
     async fn full_index(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

@@ -34,7 +34,6 @@ impl Usage for UsageService {
     async fn exchange(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, request) = self.gate.admit::<Bytes>(request)?;
         let response = call.wait(self.node.exchange(request)).await?;
-        let response = response.ok_or_else(|| Status::unimplemented("this node records no usage"))?;
         Ok(call.stream(messages(&true, pieces(&response))))
     }
 }

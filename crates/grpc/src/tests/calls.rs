@@ -253,29 +253,18 @@ async fn the_status_of_remote_write_arrives_unchanged() {
     let entries = vec![role_api::SentProgress { name, url, index: 1, since, is_in_copy: true, sent, shards: 4 }];
     let steady_since = Some(TimestampMs(3));
     let status = role_api::SendingStatus { member: own, steady_since, abstains: true, entries };
-    assert_eq!(member.sending(status.clone()).await, Ok(Some(status.clone())));
-
-    node.unknown.lock().push("Sending");
-    assert_eq!(member.sending(status).await, Ok(None));
+    assert_eq!(member.sending(status.clone()).await, Ok(status));
 }
 
 #[tokio::test]
 async fn small_selections_that_begin_together_share_one_call() {
-    // Selections, the size of their chunk, whether the replica is older, and the calls `SelectMany` and `Select`.
-    for (count, chunk_bytes, is_older, expected) in [
-        (5, 100, false, (1, 0)),
-        (1, 100, false, (1, 0)),
-        (20, 100, false, (2, 0)),
-        (3, 200_000, false, (1, 3)),
-        (3, 100, true, (1, 3)),
-    ] {
+    // Selections, the size of their chunk, and the calls `SelectMany` and `Select`.
+    for (count, chunk_bytes, expected) in [(5, 100, (1, 0)), (1, 100, (1, 0)), (20, 100, (2, 0)), (3, 200_000, (1, 3))]
+    {
         let sent = series(1, &[&[chunk_bytes], &[7]]);
         let fake = Arc::new(Fake::default());
         *fake.series.lock() = vec![Ok(sent.clone())];
         let node = TestNode::plain(&fake);
-        if is_older {
-            node.unknown.lock().push("SelectMany");
-        }
         let (member, entry) = member_at(&node.address, Limits::default());
         let select = async |whole| {
             let labels = storage::WantedLabels::Named { names: Vec::new(), whole };
@@ -321,23 +310,19 @@ async fn a_voucher_names_the_cluster_map_of_its_member() {
 }
 
 #[tokio::test]
-async fn batches_of_one_call_are_answered_each_and_an_earlier_version_is_asked_only_once() {
+async fn batches_of_one_call_are_answered_each() {
     let node = TestNode::plain(&Arc::default());
     let (member, entry) = member_at(&node.address, Limits::default());
     let mut bytes = Vec::new();
     batch::Batch::join(batch::BatchHeader { group: 9, generation: 1, writer: 7, seq: 2 }, &[batch(2, 1)], &mut bytes);
     let batches = vec![batch(1, 1), batch::Batch::parse(bytes.into()).unwrap(), batch(3, 1)];
     let ok = |seq| Some(PushReply::Ok(GenerationNumber(seq)));
-    assert_eq!(member.push_many(entry.clone(), batches.clone()).await, Ok(vec![ok(1), None, ok(3)]));
-    node.unknown.lock().push("PushMany");
-    for _ in 0..3 {
-        assert_eq!(member.push_many(entry.clone(), batches.clone()).await, Ok(Vec::new()));
-    }
-    assert_eq!(*node.calls.lock(), ["PushMany", "PushMany"]);
+    assert_eq!(member.push_many(entry, batches).await, Ok(vec![ok(1), None, ok(3)]));
+    assert_eq!(*node.calls.lock(), ["PushMany"]);
 }
 
 #[tokio::test]
-async fn validations_share_a_call_unless_the_replica_has_an_earlier_version() {
+async fn validations_share_a_call() {
     let node = TestNode::plain(&Arc::default());
     let (member, entry) = member_at(&node.address, Limits::default());
     let validate = async |position| {
@@ -347,7 +332,5 @@ async fn validations_share_a_call_unless_the_replica_has_an_earlier_version() {
         assert_eq!(reply.unwrap().unwrap().head.mark.position, position);
     };
     tokio::join!(validate(1), validate(2));
-    node.unknown.lock().push("ChangesMany");
-    tokio::join!(validate(3), validate(4));
-    assert_eq!(*node.calls.lock(), ["ChangesMany", "ChangesMany", "Changes", "Changes"]);
+    assert_eq!(*node.calls.lock(), ["ChangesMany"]);
 }

@@ -179,32 +179,3 @@ async fn invalid_requests_do_not_reach_the_member() {
     client.select(PeerRequest { to: to_a(), frame: sealed(request), fields: None }).await.unwrap();
     assert_eq!(fake.requests.lock().len(), 1);
 }
-
-#[tokio::test]
-async fn a_caller_with_fields_gets_the_map_in_a_field_and_a_released_one_in_a_header() {
-    let (map, entry) = group_of_a("x:1");
-    let (_sender, receiver) = tokio::sync::watch::channel(map.clone());
-    let node = TestNode::start(&replica("a", 1), &Arc::new(Fake::default()), None, None, Some(receiver));
-    let frame = Some(proto::seal(encode(&(entry, select_request()))));
-    for has_fields in [false, true] {
-        let request = PeerRequest { to: to_a(), frame: frame.clone(), fields: has_fields.then(Default::default) };
-        let response = raw(&node).await.select(request).await.unwrap();
-        assert_eq!(response.metadata().contains_key("narthex-map"), !has_fields);
-        let head = response.into_inner().message().await.unwrap().unwrap();
-        let version = head.fields.and_then(|fields| fields.map).map(|map| map.version);
-        assert_eq!(version, has_fields.then_some(map.version().0));
-    }
-}
-
-#[tokio::test]
-async fn a_released_caller_gets_the_whole_list_of_a_voucher_or_none() {
-    let node = TestNode::plain(&Arc::new(Fake::default()));
-    // The WAL of the fake ends at 9, and a page has one position.
-    for (after, has_list) in [(7_u64, false), (8, true)] {
-        let frame = Some(proto::seal(encode(&(group_of_a("x:1").1, select_request().range, after))));
-        let reply = raw(&node).await.vouch(PeerRequest { to: to_a(), frame, fields: None }).await.unwrap();
-        let voucher: replication::alone::Voucher =
-            crate::record::decode(&reply.into_inner().frame.unwrap().payload).unwrap();
-        assert_eq!(voucher.holds.is_some(), has_list);
-    }
-}

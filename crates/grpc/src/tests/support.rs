@@ -280,8 +280,8 @@ impl Member for Fake {
         self.index.clone()
     }
 
-    fn sending(&self, status: role_api::SendingStatus) -> RpcFuture<Option<role_api::SendingStatus>> {
-        self.respond("sending".into(), Some(status))
+    fn sending(&self, status: role_api::SendingStatus) -> RpcFuture<role_api::SendingStatus> {
+        self.respond("sending".into(), status)
     }
 
     fn list(&self, puller: Replica, entry: GroupEntry, after: Position) -> RpcFuture<ListReply> {
@@ -472,8 +472,6 @@ pub(super) struct TestNode {
     pub(super) rejected: RejectedBatches,
     /// The methods that were called.
     pub(super) calls: Arc<Mutex<Vec<String>>>,
-    /// Methods that it does not know, like an older version.
-    pub(super) unknown: Arc<Mutex<Vec<&'static str>>>,
     runtime: Option<Runtime>,
     _stop: watch::Sender<bool>,
 }
@@ -495,16 +493,12 @@ impl TestNode {
         routes.add_service(StoreService::server(own.clone(), fake.clone()));
         routes.add_service(ScraperService::server(own, fake.clone()));
         let calls = Arc::<Mutex<Vec<String>>>::default();
-        let unknown = Arc::<Mutex<Vec<&str>>>::default();
         let record = {
             let calls = calls.clone();
-            let unknown = unknown.clone();
             move |request: axum::extract::Request| {
                 let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
-                let is_unknown = unknown.lock().contains(&&*method);
                 calls.lock().push(method);
-                let rejection = || tonic::Status::unimplemented("").into_http::<axum::body::Body>();
-                std::future::ready(if is_unknown { Err(rejection()) } else { Ok(request) })
+                std::future::ready(request)
             }
         };
         let router = routes.routes().into_axum_router().layer(axum::middleware::map_request(record));
@@ -523,7 +517,7 @@ impl TestNode {
             server.serve(router, stopped).await;
         });
         let address = receiver.recv_timeout(TIMEOUT).unwrap();
-        TestNode { address, rejected, calls, unknown, runtime: Some(runtime), _stop: stop }
+        TestNode { address, rejected, calls, runtime: Some(runtime), _stop: stop }
     }
 
     pub(super) fn plain(fake: &Arc<Fake>) -> TestNode {

@@ -46,7 +46,7 @@ impl Head {
         // it.
         finish().inspect_err(|_| drop(self.disk.remove(&unfinished)))?;
         self.snapshot_bytes.store(w.at, Ordering::Relaxed);
-        self.snapshots.commit(&path)
+        self.snapshots.commit()
     }
 
     /// Size of the snapshot that was last written or loaded; 0 without one.

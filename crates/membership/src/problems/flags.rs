@@ -33,7 +33,7 @@ pub(super) fn cluster_problem(map: &ClusterMap, reports: &BTreeMap<NodeId, Given
     let up = Vec::from_iter(map.nodes().filter(|(_, node)| node.state == NodeState::Up).map(|(id, _)| id));
     let known = Vec::from_iter(up.iter().filter_map(|id| Some((id.as_str(), reports.get(*id)?))));
     let used = BTreeSet::from_iter(known.iter().flat_map(|(_, flags)| &flags.used));
-    // A node that has not reported, as one of an earlier version, may use any flag.
+    // A node that has not reported yet may use any flag.
     let is_useless =
         |flag: &&UnusedFlag| flag.reason.is_some() || known.len() == up.len() && !used.contains(&flag.name);
     let notice = flags_notice(known.iter().flat_map(|(_, flags)| &flags.unused).filter(is_useless))?;

@@ -118,7 +118,6 @@ impl WorkReports {
 
     fn unscraped(&mut self, map: &ClusterMap, now: TimestampMs) -> Vec<Problem> {
         let before = std::mem::take(&mut self.shortfalls);
-        // Older scrapers report nothing.
         let scrapers = live_scrapers(map).map(|id| Some((id, &self.nodes.get(id)?.jobs)));
         let Some(scrapers) = scrapers.collect::<Option<Vec<_>>>() else { return Vec::new() };
         let cut_at = scrapers.iter().filter_map(|(_, jobs)| jobs.get(JOBS_MAX - 1)).map(|job| &job.job).min();

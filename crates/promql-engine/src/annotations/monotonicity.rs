@@ -4,7 +4,9 @@
 use hashbrown::HashMap;
 use promql::ast::Pos;
 
-use super::{Annotation, Annotations, Severity, for_metric, rfc3339};
+use model::{TimestampMs, date};
+
+use super::{Annotation, Annotations, Severity, for_metric};
 use crate::column::Grid;
 use crate::format::{go_g, go_g2};
 
@@ -83,8 +85,8 @@ impl Monotonicity {
             go_g(self.forced.bucket_max),
             go_g2(self.forced.diff_max),
             self.count,
-            rfc3339(self.mint),
-            rfc3339(self.maxt),
+            date::format_seconds(TimestampMs(self.mint)),
+            date::format_seconds(TimestampMs(self.maxt)),
         )
     }
 }

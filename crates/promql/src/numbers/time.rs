@@ -1,6 +1,6 @@
 //! Timestamps as parameters of the HTTP API: seconds since the epoch, or RFC 3339 as Go accepts it.
 
-use model::date::Date;
+use model::date;
 
 /// A time as in Go's `time.Time`. As Prometheus: inputs that are no valid time (`NaN`, `Inf`, 1e20) give the result
 /// of a float conversion on amd64.
@@ -48,7 +48,8 @@ pub fn parse_time(text: &str) -> Option<ApiTime> {
         let fraction = (fraction * 1000.0).round() / 1000.0;
         return Some(ApiTime::unix(to_i64(t.trunc()), to_i64(fraction * 1e9)));
     }
-    parse_rfc3339(text.as_bytes())
+    date::parse_exact(text)
+        .map(|(seconds, nanos)| ApiTime { seconds, nanos })
         .or_else(|| [MIN_TIME, MAX_TIME].iter().find(|(name, _)| *name == text).map(|(_, t)| *t))
 }
 
@@ -56,75 +57,4 @@ pub fn parse_time(text: &str) -> Option<ApiTime> {
 pub(crate) fn to_i64(f: f64) -> i64 {
     #[expect(clippy::cast_possible_truncation, reason = "the range is checked")]
     if (-9_223_372_036_854_775_808.0..9_223_372_036_854_775_808.0).contains(&f) { f as i64 } else { i64::MIN }
-}
-
-/// Consumes a number of `len` digits.
-fn take(text: &mut &[u8], len: usize) -> Option<i64> {
-    let (digits, rest) = text.split_at_checked(len)?;
-    *text = rest;
-    digits.iter().try_fold(0, |n, b| b.is_ascii_digit().then(|| n * 10 + i64::from(b - b'0')))
-}
-
-fn expect(text: &mut &[u8], byte: u8) -> Option<()> {
-    let (first, rest) = text.split_first()?;
-    *text = rest;
-    (*first == byte).then_some(())
-}
-
-/// Parses like Go's `time.Parse(time.RFC3339Nano, …)`, which accepts an hour of one digit and a comma before the
-/// fraction.
-fn parse_rfc3339(text: &[u8]) -> Option<ApiTime> {
-    let mut rest = text;
-    let year = take(&mut rest, 4)?;
-    expect(&mut rest, b'-')?;
-    let month = take(&mut rest, 2)?;
-    expect(&mut rest, b'-')?;
-    let day = take(&mut rest, 2)?;
-    expect(&mut rest, b'T')?;
-    let hour_digits = if rest.get(1).is_some_and(u8::is_ascii_digit) { 2 } else { 1 };
-    let hour = take(&mut rest, hour_digits)?;
-    expect(&mut rest, b':')?;
-    let minute = take(&mut rest, 2)?;
-    expect(&mut rest, b':')?;
-    let second = take(&mut rest, 2)?;
-    let nanos = take_fraction(&mut rest);
-    let offset = take_zone(&mut rest)?;
-    let date = Date { year, month, day };
-    let valid = (1..=12).contains(&month)
-        && (1..=date.days_in_month()).contains(&day)
-        && hour < 24
-        && minute < 60
-        && second < 60
-        && rest.is_empty();
-    let seconds = date.days() * 86_400 + hour * 3600 + minute * 60 + second - offset;
-    valid.then_some(ApiTime { seconds, nanos })
-}
-
-/// Consumes the fraction after a dot or comma. Digits after the ninth are dropped. Consumes nothing if there is no
-/// digit.
-fn take_fraction(text: &mut &[u8]) -> u32 {
-    let [b'.' | b',', digits @ ..] = *text else { return 0 };
-    let len = digits.iter().take_while(|b| b.is_ascii_digit()).count();
-    if len == 0 {
-        return 0;
-    }
-    *text = &digits[len..];
-    let nine = digits[..len].iter().copied().chain(std::iter::repeat(b'0')).take(9);
-    nine.fold(0, |n, b| n * 10 + u32::from(b - b'0'))
-}
-
-/// Consumes `Z` or `+01:00` and returns the offset in seconds. Like Go, accepts 24 hours and 60 minutes.
-fn take_zone(text: &mut &[u8]) -> Option<i64> {
-    let (sign, rest) = text.split_first()?;
-    *text = rest;
-    let sign = match sign {
-        b'Z' => return Some(0),
-        b'+' => 1,
-        b'-' => -1,
-        _ => return None,
-    };
-    let hours = take(text, 2)?;
-    expect(text, b':')?;
-    let minutes = take(text, 2)?;
-    (hours <= 24 && minutes <= 60).then_some(sign * (hours * 3600 + minutes * 60))
 }

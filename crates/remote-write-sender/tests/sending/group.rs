@@ -39,7 +39,6 @@ struct Member {
     has_capacity: bool,
     is_cut_off: bool,
     pulls_fail: bool,
-    is_earlier_version: bool,
     gained_at: Option<TimestampMs>,
 }
 
@@ -91,21 +90,16 @@ impl SenderGroup for View {
         }
     }
 
-    fn exchange(&self, peer: &Replica, own: SendingStatus) -> RpcFuture<Option<SendingStatus>> {
+    fn exchange(&self, peer: &Replica, own: SendingStatus) -> RpcFuture<SendingStatus> {
         let members = self.0.lock().unwrap();
         let peer = &members[(0..members.len()).find(|n| replica(*n) == *peer).unwrap()];
         let silence = || RpcError("no answer".to_owned());
         let reply = match &peer.process {
             _ if peer.is_cut_off || members[self.1].is_cut_off => return std::future::pending().boxed(),
-            _ if peer.is_earlier_version => Ok(None),
-            Some(process) => process.statuses.exchange(own).map(Some).ok_or_else(silence),
+            Some(process) => process.statuses.exchange(own).ok_or_else(silence),
             None => Err(silence()),
         };
         std::future::ready(reply).boxed()
-    }
-
-    fn sender_of_earlier_versions(&self) -> Option<Replica> {
-        Some(replica(0))
     }
 }
 
@@ -175,7 +169,6 @@ impl Cluster {
             has_capacity: true,
             is_cut_off: false,
             pulls_fail: false,
-            is_earlier_version: false,
             gained_at: None,
         });
     }
@@ -513,29 +506,5 @@ async fn a_new_member_sends_its_copy_if_all_older_ones_are_lost() {
         cluster.kill(old).await;
         cluster.hand_over(old, learner);
     }
-    cluster.check("").await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_sender_of_an_earlier_version_sends_alone_and_its_backlog_after_the_upgrade() {
-    let mut cluster = Cluster::new().await;
-    cluster.open_store(false);
-    // It has a saved position, reports nothing, and cannot reach the store.
-    cluster.with(0, |member| member.is_earlier_version = true);
-    cluster.stop(0).await;
-    let task = tokio::spawn(std::future::pending());
-    let process = Process { sender: None, statuses: Arc::default(), stop: watch::Sender::new(false), task };
-    cluster.with(0, |member| member.process = Some(process));
-    cluster.open_store(true);
-    cluster.run(200).await;
-    assert_eq!(cluster.store.values().len(), 0, "the others leave it to that member");
-    let kept = cluster.with(1, |member| member.end() + 1 - member.log.held_from().unwrap());
-    assert!((118..125).contains(&kept), "and keep two minutes: {kept}");
-    cluster.open_store(false);
-    cluster.kill(0).await;
-    cluster.with(0, |member| member.is_earlier_version = false);
-    cluster.run(5).await;
-    cluster.start(0);
-    cluster.run(5).await;
     cluster.check("").await;
 }

@@ -73,8 +73,6 @@ pub(super) struct World {
     pub(super) breaks_one_in: u64,
     /// The response of all nodes to a task, instead of running it.
     pub(super) rejection: Option<&'static str>,
-    /// Ingesters do not report their partitions.
-    pub(super) is_released: bool,
     /// The first replica of each group has no samples, and no peer vouches for it.
     pub(super) first_lags: bool,
     /// Stores reach no ingester.
@@ -107,7 +105,6 @@ impl World {
             calls: BTreeMap::new(),
             breaks_one_in: 0,
             rejection: None,
-            is_released: false,
             first_lags: false,
             stores_are_cut_off: false,
         };
@@ -371,16 +368,11 @@ impl Member for FakeMember {
         self.respond(&entry, &request, true)
     }
 
-    fn partitions(
-        &self,
-        entry: GroupEntry,
-        _: TenantId,
-        range: TimeRange,
-    ) -> RpcFuture<Option<(ReadReply, PartitionSet)>> {
+    fn partitions(&self, entry: GroupEntry, _: TenantId, range: TimeRange) -> RpcFuture<(ReadReply, PartitionSet)> {
         let world = self.fake.call("partitions");
         let lags = world.first_lags && self.number == 0;
         let held = if lags { PartitionSet::default() } else { partitions_of(&world.heads[self.group].held, range) };
-        ready((!world.is_released).then(|| (world.reply(self.group, &entry, range), held)))
+        ready((world.reply(self.group, &entry, range), held))
     }
 
     fn push(&self, _: GroupEntry, _: batch::Batch) -> RpcFuture<PushReply> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use model::text::go_duration;
 use model::write_label;
 use model::{DurationMs, TimestampMs};
 use promql::numbers::format_f;
@@ -11,7 +12,6 @@ use promql_engine::Value;
 use rules::simulation::Simulation;
 
 use crate::console::Console;
-use crate::text::go_duration;
 
 /// Formats labels like Go, including those without a value.
 pub(super) fn labels_text(labels: &BTreeMap<String, String>) -> String {

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use block::{Block, SeriesRef};
+use model::text::go_duration;
 use model::{Label, SampleValue};
 use promql::parse_selector;
 use storage::values;
@@ -13,7 +14,6 @@ use storage::values;
 use super::{Stop, end, folder_of, names, open};
 use crate::console::{CommandOutcome, Console};
 use crate::progress;
-use crate::text::go_duration;
 
 /// Options of the command.
 #[derive(Clone, Debug)]

@@ -102,7 +102,7 @@ fn a_tenant_sees_no_text_of_another() {
 fn nothing_is_unused_while_an_earlier_version_runs() {
     let table = began_at(1);
     query(&table, "a", "sum(hits_total)", 10);
-    table.on_earlier_version(TimestampMs(110));
+    table.0.lock().times.earlier_version_until = 110;
     let report = report(&table);
     let expected = [
         ("hits_total", UsageState::Used, 0),

@@ -110,9 +110,9 @@ fn a_restarted_node_gets_all_entries_before_it_takes_the_earlier_date() {
 }
 
 #[test]
-fn a_node_of_an_earlier_version_moves_the_date_on_all_nodes() {
+fn a_stored_time_of_an_earlier_version_moves_the_date_on_all_nodes() {
     let (own, other) = (began_at(1), began_at(2));
-    own.on_earlier_version(TimestampMs(50));
+    own.0.lock().times.earlier_version_until = 50;
     exchange(&mut PeerCursor::default(), &own, &other);
     assert_eq!(since(&other, "a"), (50, SinceReason::EarlierVersion));
 }

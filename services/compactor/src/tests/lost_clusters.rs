@@ -160,7 +160,7 @@ async fn an_unchanged_state_stays_fresh_and_is_written_again_only_for_other_clus
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_state_says_when_compact_formats_are_enabled() {
+async fn the_state_says_that_the_cluster_reads_compact_formats() {
     let place = Place::new();
     let (mut keeper, _) = place.keeper(Vec::new());
     let mut state = ReplicatedState::default();
@@ -169,12 +169,9 @@ async fn the_state_says_when_compact_formats_are_enabled() {
         1,
         &ClusterCommand::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
     );
-    for (feature, expected) in [(Feature::Compaction, false), (Feature::CompactFormats, true)] {
-        state.apply(state.applied() + 1, &ClusterCommand::EnableFeature { feature, seen: state.map().version() });
-        place.map.send_replace(Arc::new(state.map().clone()));
-        keeper.run_round().await;
-        assert_eq!(place.bucket().state(CLUSTER).await.unwrap().unwrap().compact_formats, expected);
-    }
+    place.map.send_replace(Arc::new(state.map().clone()));
+    keeper.run_round().await;
+    assert!(place.bucket().state(CLUSTER).await.unwrap().unwrap().compact_formats);
 }
 
 #[tokio::test(flavor = "multi_thread")]

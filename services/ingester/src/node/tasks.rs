@@ -224,9 +224,6 @@ async fn follow_entries(ingester: &Ingester, context: &Context, followed: &watch
         let held = map.borrow_and_update().clone();
         ingester.follow_owners(held.clone());
         followed.send_replace(held.features().contains(Feature::Homes).then(|| held.homes().clone()));
-        if held.features().contains(Feature::MemberReplacement) {
-            ingester.limit_wal_for_peers();
-        }
         if let Some(entry) = held.group(group) {
             ingester.adopt(&Arc::new(entry.clone()));
             if !takes_part(&ingester.entry(), ingester.replica()) {

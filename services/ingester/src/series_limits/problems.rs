@@ -59,15 +59,6 @@ impl Ingester {
                 problems.push(Problem::warning(ProblemName::SeriesNearLimit, what, description, advice));
             }
         }
-        if self.owners.read().as_ref().is_some_and(|owners| !owners.allow_series_limits()) {
-            for (max, flag) in [(bytes_max, "--memory.limit"), (series_max, "--storage.max-series")] {
-                if max > 0 {
-                    let description = format!("{flag} is not enforced until the feature series-limits is enabled.");
-                    let advice = "See features in /api/v1/status/cluster for what blocks it.";
-                    problems.push(Problem::info(ProblemName::FlagWithoutEffect, flag, description, advice));
-                }
-            }
-        }
         problems.extend(self.tenants_near_limit());
         // A deletion that waits matters only while memory is short.
         if !problems.is_empty() {

@@ -39,19 +39,14 @@ fn flip(disk: &SimDisk, path: &Path, at: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_shrinks_with_the_feature_and_counts_the_same_work() {
-    let disks = [SimDisk::new(), SimDisk::new()];
-    let plain = run(Config { is_compact: Arc::new(|| false), ..config(&disks[0]) }, 0..50).await;
-    let compact = run(config(&disks[1]), 0..50).await;
-    assert!(compact.0 * 8 < plain.0 && compact.1 == plain.1, "{compact:?} and {plain:?}");
-    assert_eq!((plain.0, tables(&disks[0])), (plain.1 as u64 + 8, Vec::new()), "as before the feature");
-    for disk in disks {
-        // The map of a node may be behind.
-        let again = Ingester::open(Config { is_compact: Arc::new(|| false), ..config(&disk) }).unwrap();
-        assert_eq!(read(&again).await.len(), 50 * 200);
-        let piece = again.read_wal(10, 3 * 200 * 24).unwrap();
-        assert_eq!((piece.batches.len(), piece.next), (2, 12), "the limit counts decoded bytes");
-    }
+async fn the_log_is_compact_and_its_limits_count_decoded_bytes() {
+    let disk = SimDisk::new();
+    let (stored, decoded) = run(config(&disk), 0..50).await;
+    assert!(stored * 8 < decoded as u64, "{stored} and {decoded}");
+    let again = Ingester::open(config(&disk)).unwrap();
+    assert_eq!(read(&again).await.len(), 50 * 200);
+    let piece = again.read_wal(10, 3 * 200 * 24).unwrap();
+    assert_eq!((piece.batches.len(), piece.next), (2, 12));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -211,7 +206,6 @@ async fn peers_get_the_same_batches_from_the_log_and_no_more_of_them_are_kept() 
         wal_bytes_max: 400_000,
         ..with_part(MemoryPurpose::NewestBatches, 0, config)
     });
-    group.node(0).limit_wal_for_peers();
     // In the plain form, 300,000 bytes are kept: 60 scrapes.
     for (rounds, is_kept) in [(0..40, true), (40..200, false)] {
         let mut pushed = Vec::new();

@@ -207,7 +207,6 @@ async fn a_member_that_is_away_for_longer_than_the_log_lasts_stops_no_writes_and
     group.crash(2);
     let first = group.node(0);
     let second = group.node(1);
-    [&first, &second].iter().for_each(|node| node.limit_wal_for_peers());
     for round in 0..100 {
         let samples: Vec<_> = (0..30).map(|n| (n, NOW + 100_000 + round, 1.0)).collect();
         assert!(group.write(&[0, 1], &samples).await, "round {round}");

@@ -75,8 +75,6 @@ async fn crashes_lose_no_sample_that_two_members_acknowledged() {
         let mut acknowledged = BTreeMap::new();
         let mut crashes = [0; 3];
         for i in 0..150 {
-            // The formats are compact from the start, from the middle on, or never.
-            group.compact.store(i >= [0, 75, i64::MAX][seed as usize % 3], Ordering::SeqCst);
             let victim = random.index(3);
             match random.below(12) {
                 // From now on it acknowledges for a few syncs more.
@@ -178,45 +176,30 @@ async fn a_push_at_an_older_generation_is_stale() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_is_kept_until_peers_have_it_and_rejects_batches_when_full() {
-    let mut group = TestGroup::configured(|config| Config {
-        wal: wal::Limits { segment_bytes: 4096 },
-        wal_bytes_max: 40_000,
-        ..config
-    });
-    let mut pushed = 0;
-    let full = loop {
-        let batch = group.batch(pushed == 0, &(0..20).map(|n| (n, NOW + pushed, 1.0)).collect::<Vec<_>>());
-        match group.push(&[0], &batch).await.remove(0) {
-            PushReply::Ok(_) => pushed += 1,
-            other => break other,
-        }
+async fn the_log_is_kept_until_all_peers_have_it() {
+    let mut group = TestGroup::configured(|config| Config { wal: wal::Limits { segment_bytes: 4096 }, ..config });
+    for round in 0..200 {
+        let batch = group.batch(round == 0, &(0..20).map(|n| (n, NOW + round, 1.0)).collect::<Vec<_>>());
+        assert_eq!(group.push(&[0], &batch).await, [OK]);
         // Both kept snapshots contain nearly the whole WAL.
         group.node(0).write_snapshot().unwrap();
-        assert!(pushed < 1000, "the log never gets full");
-    };
-    assert_eq!(full, PushReply::Full { limit_bytes: 40_000 });
-    let first = group.node(0).list(id(1), group.entry.clone(), 0).await.unwrap();
-    let ListReply::Listed { to, items } = first else {
-        panic!("{first:?}: the log was truncated before its peers had it")
-    };
-    assert_eq!((to, items.len() as i64), (1 + pushed as u64, pushed));
+    }
+    let list = async |group: &TestGroup| group.node(0).list(id(1), group.entry.clone(), 0).await.unwrap();
+    assert!(matches!(list(&group).await, ListReply::Listed { to: 201, items } if items.len() == 200));
     group.pull(1);
-    // The third member has not covered the WAL yet.
     let batch = group.batch(false, &[(1, NOW + 1_000, 1.0)]);
-    assert_eq!(group.push(&[0], &batch).await, [full]);
+    assert_eq!(group.push(&[0], &batch).await, [OK]);
+    assert_ne!(list(&group).await, ListReply::Truncated, "the third member has not covered the WAL yet");
     group.pull(2);
     group.pull(0);
     group.settled().await;
-    let accepted = async {
-        while group.push(&[0], &batch).await != [OK] {
+    let truncated = async {
+        while list(&group).await != ListReply::Truncated {
+            group.node(0).write_snapshot().unwrap();
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), accepted).await.expect("the log is truncated");
-    let gone = group.node(0).list(id(1), group.entry.clone(), 0).await.unwrap();
-    assert_eq!(gone, ListReply::Truncated);
-    assert!(group.node(0).status().wal_bytes < 40_000);
+    tokio::time::timeout(Duration::from_secs(30), truncated).await.expect("the log is truncated");
     // The first record, which defined the series, is gone. The series are still known, also after a crash.
     group.crash(0);
     group.start(0);
@@ -248,7 +231,6 @@ async fn a_log_that_fills_up_between_two_snapshots_is_truncated() {
             group.start(0);
         }
         let node = group.node(0);
-        node.limit_wal_for_peers();
         let truncated = async {
             while node.status().wal_bytes > 40_000 {
                 let batch = group.batch(false, &samples(1000));

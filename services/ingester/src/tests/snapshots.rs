@@ -1,19 +1,8 @@
 //! When snapshots are due, and in which format they are written.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::*;
-
-/// An ingester, and the switch of its formats.
-fn open_switchable(disk: &SimDisk) -> (Arc<Ingester>, Writer, Arc<AtomicBool>) {
-    let switch = Arc::new(AtomicBool::new(false));
-    let seen = switch.clone();
-    let is_compact = Arc::new(move || seen.load(Ordering::Relaxed));
-    let ingester = Ingester::open(Config { is_compact, ..config(disk) }).unwrap();
-    let writer = writer::testing::alone(ingester.clone(), Limits::default());
-    (ingester, writer, switch)
-}
 
 /// The first bytes of the kept snapshots.
 fn magics(disk: &SimDisk) -> Vec<bytes::Bytes> {
@@ -32,18 +21,13 @@ async fn write_until_due(ingester: &Ingester, writer: &Writer) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_feature_makes_snapshots_compact_and_rarer() {
+async fn a_snapshot_is_compact_and_due_after_four_times_its_threshold() {
     let disk = SimDisk::new();
-    let (ingester, writer, switch) = open_switchable(&disk);
-    assert_eq!(write_until_due(&ingester, &writer).await / 4096, 1);
-    ingester.write_snapshot().unwrap();
-    switch.store(true, Ordering::Relaxed);
+    let (ingester, writer) = open(&disk);
     assert_eq!(write_until_due(&ingester, &writer).await / 4096, 4);
     ingester.write_snapshot().unwrap();
-    assert_eq!(magics(&disk), ["NTXSNAP1", "NTXSNAP2"]);
-
-    // The map of a node may be behind.
-    let (after, ..) = open_switchable(&disk.after_power_loss());
+    assert_eq!(magics(&disk), ["NTXSNAP2"]);
+    let (after, _) = open(&disk.after_power_loss());
     assert_eq!((read(&after).await, after.recovery().records), (read(&ingester).await, 0));
 }
 
@@ -63,21 +47,17 @@ async fn the_replayed_log_counts_for_the_next_snapshot() {
 #[tokio::test]
 async fn a_short_log_gets_a_compact_snapshot_after_four_intervals() {
     const INTERVAL: Duration = Duration::from_secs(100);
-    for (is_compact, expected) in [(false, 1), (true, 4)] {
-        let disk = SimDisk::new();
-        let (ingester, writer, switch) = open_switchable(&disk);
-        switch.store(is_compact, Ordering::Relaxed);
-        write(&writer, vec![(1, NOW.0, 1.0)]).await.unwrap();
-        tokio::time::pause();
-        let began = tokio::time::Instant::now();
-        let (_stop, stopped) = tokio::sync::watch::channel(false);
-        tokio::spawn(ingester.clone().snapshot_loop(INTERVAL, stopped));
-        while magics(&disk).is_empty() && began.elapsed() < INTERVAL * 9 {
-            tokio::time::sleep(INTERVAL / 10).await;
-        }
-        assert_eq!(began.elapsed().as_secs() / INTERVAL.as_secs(), expected);
-        tokio::time::resume();
+    let disk = SimDisk::new();
+    let (ingester, writer) = open(&disk);
+    write(&writer, vec![(1, NOW.0, 1.0)]).await.unwrap();
+    tokio::time::pause();
+    let began = tokio::time::Instant::now();
+    let (_stop, stopped) = tokio::sync::watch::channel(false);
+    tokio::spawn(ingester.clone().snapshot_loop(INTERVAL, stopped));
+    while magics(&disk).is_empty() && began.elapsed() < INTERVAL * 9 {
+        tokio::time::sleep(INTERVAL / 10).await;
     }
+    assert_eq!(began.elapsed().as_secs() / INTERVAL.as_secs(), 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use batch::{Batch, BatchBuilder, BatchHeader};
@@ -165,8 +165,6 @@ pub(super) struct TestGroup {
     pub(super) disks: Vec<SimDisk>,
     pub(super) entry: GroupEntry,
     pub(super) configure: fn(Config) -> Config,
-    /// Whether the feature `compact-formats` is enabled.
-    pub(super) compact: Arc<AtomicBool>,
     /// The time of all clocks, in ms.
     clock: Arc<AtomicI64>,
     stops: BTreeMap<usize, watch::Sender<bool>>,
@@ -188,7 +186,6 @@ impl TestGroup {
             disks,
             entry,
             configure,
-            compact: Arc::new(AtomicBool::new(true)),
             clock,
             stops: BTreeMap::new(),
             fill_stops: BTreeMap::new(),
@@ -207,7 +204,6 @@ impl TestGroup {
             clock: Arc::new(move || TimestampMs(clock.load(Ordering::SeqCst))),
             window: Arc::new(|| DurationMs::hours(1)),
             snapshot_after_bytes: 4096,
-            is_compact: super::reads(&self.compact),
             ..Config::new("/data".into())
         };
         (self.configure)(config)

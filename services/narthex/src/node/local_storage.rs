@@ -86,7 +86,6 @@ impl LocalStorage {
         let storage = &flags.storage.path;
         let time = SettledTime::open(&flags.storage.path)?;
         let features = Features::default();
-        let features = if flags.rules.enable_rules_api { features.with(Feature::Rules) } else { features };
         let has_parquet = flags.formats.format == Some(Format::Parquet);
         let features = if has_parquet { features.with(Feature::ParquetBlocks) } else { features };
         let control_plane = single::open(storage, inputs.incarnation, features).await?;
@@ -239,19 +238,16 @@ impl StorageParts {
             |waiting| prometheus_import::upload(local.folder.clone(), waiting, blocks.clone(), stopped.clone());
         let uploading = local.uploads.clone().map(upload);
         let copying = futures::future::join(OptionFuture::from(moving), OptionFuture::from(uploading));
-        let window = flags.voter.downgrade_window;
         let deletions = Deletions::new(node.map.clone());
         let last = local.clone();
         node.parts.stop.push(Box::pin(async move { last.stop().await }));
         node.parts.start_when_configured(move || {
             let mut tasks = Vec::from(local.ingester.start_loops(deletions, &stopped));
-            let compact_later = single::compact_after(local.control_plane.clone(), window, stopped.clone());
             let ballast = data_dir::allocate_ballast(local.folder.clone(), stopped.clone());
             let upkeep = futures::future::join(upkeep.run(stopped.clone()), ballast);
             tasks.extend([
                 task::spawn_loop("closing ranges", &stopped, upkeep.map(drop)),
                 task::spawn_loop("settled clock", &stopped, local.time.clone().keep(stopped.clone())),
-                task::spawn("downgrade window", compact_later),
                 task::spawn("copies to the object store", copying.map(drop)),
             ]);
             tasks

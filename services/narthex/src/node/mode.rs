@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bucket::StateVersions;
-use cluster::{ClusterCommand, ClusterMap, Feature, Features, NewRuleGroup};
+use cluster::{ClusterCommand, ClusterMap, NewRuleGroup};
 use compactor::{CompactorControlPlane, ControlPlaneError};
 use control_plane::single;
 use futures::FutureExt;
@@ -11,8 +11,6 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::{ClusterLink, LocalStorage};
-
-const DELETION_FEATURES: [Feature; 2] = [Feature::Compaction, Feature::DatedDeletions];
 
 /// `docs/internals/equal-nodes.md` lists what differs between the two.
 #[derive(Clone)]
@@ -34,14 +32,6 @@ impl NodeMode {
         match self {
             NodeMode::Single(local) => local.control_plane.map(),
             NodeMode::Cluster(member) => member.held.map(),
-        }
-    }
-
-    /// The features that a new deletion may use. A single process enables them together with it.
-    pub(crate) fn features_for_deletion(&self, map: &ClusterMap) -> Features {
-        match self {
-            NodeMode::Single(_) => DELETION_FEATURES.into_iter().fold(map.features(), Features::with),
-            NodeMode::Cluster(_) => map.features(),
         }
     }
 }
@@ -82,14 +72,11 @@ impl CompactorControlPlane for NodeMode {
                 NodeMode::Single(local) => local,
                 NodeMode::Cluster(member) => return Ok(member.reporter.report(&command).await?),
             };
-            let features: &[Feature] = match &command {
+            match command {
                 // Also notifies the ingester, which adds the warnings to query results.
-                ClusterCommand::RecordHole(hole) => return Ok((local.record_loss)(hole.range).await?),
-                ClusterCommand::DeleteSeries(_) => &DELETION_FEATURES,
-                ClusterCommand::SetRuleGroup(_) => &[Feature::Rules],
-                _ => &[],
-            };
-            Ok(single::propose_with(&local.control_plane, features, command).await?)
+                ClusterCommand::RecordHole(hole) => Ok((local.record_loss)(hole.range).await?),
+                command => Ok(single::propose_with_features(&local.control_plane, command).await?),
+            }
         }
         .boxed()
     }

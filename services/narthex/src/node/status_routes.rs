@@ -97,6 +97,9 @@ impl StatusRoutes {
                     "waiting for the control plane to accept this node: is a majority of the rulers up?".to_owned(),
                 );
             }
+            JoinState::AwaitsFeatures(features) => {
+                reasons.push(format!("{}. Missing: {features}", membership::AWAITS_FEATURES));
+            }
             JoinState::Rejected(reason) => reasons.push(format!("the cluster refuses this node: {reason}")),
         }
         // A ruler has the map of its voter, which gives its own reasons.

@@ -23,14 +23,14 @@ impl EvaluatingNode for Fake {
     }
 }
 
-struct Rulers(Option<Vec<Result<RulerStatus, RpcError>>>);
+struct Rulers(Vec<Result<RulerStatus, RpcError>>);
 
 impl EvaluatingNodes for Rulers {
-    fn rulers(&self) -> Option<Vec<(NodeId, Arc<dyn EvaluatingNode>)>> {
-        let rulers = self.0.clone()?.into_iter().zip(["a", "b", "c"]);
+    fn rulers(&self) -> Vec<(NodeId, Arc<dyn EvaluatingNode>)> {
+        let rulers = self.0.clone().into_iter().zip(["a", "b", "c"]);
         let named = rulers
             .map(|(status, name)| (NodeId::new(name).unwrap(), Arc::new(Fake(status)) as Arc<dyn EvaluatingNode>));
-        Some(named.collect())
+        named.collect()
     }
 }
 
@@ -54,7 +54,7 @@ fn ruler(groups: &[(&str, i64)], alertmanager: &str) -> Result<RulerStatus, RpcE
 async fn the_groups_of_all_rulers_are_shown_once_and_a_silent_ruler_is_named() {
     let silent = Err(RpcError("connection refused".to_owned()));
     let rulers = vec![ruler(&[("x", 5), ("z", 5)], "http://m"), ruler(&[("x", 7), ("y", 6)], "http://m"), silent];
-    let rules = ClusterRules::new(Arc::new(Rulers(Some(rulers))));
+    let rules = ClusterRules::new(Arc::new(Rulers(rulers)));
     let groups = rules.status(&[TenantId::anonymous()]).await;
     let shown: Vec<_> = groups.value[0].groups.iter().map(|g| (g.name.as_str(), g.timing.unwrap().started.0)).collect();
     assert_eq!(shown, [("x", 7), ("y", 6), ("z", 5)]);
@@ -63,16 +63,10 @@ async fn the_groups_of_all_rulers_are_shown_once_and_a_silent_ruler_is_named() {
 }
 
 #[tokio::test]
-async fn older_rulers_are_not_asked() {
-    let groups = ClusterRules::new(Arc::new(Rulers(None))).status(&[TenantId::anonymous()]).await;
-    assert!(groups.value[0].groups.is_empty() && groups.warnings[0].contains("until every node"), "{groups:?}");
-}
-
-#[tokio::test]
 async fn a_loaded_group_that_no_ruler_evaluates_is_a_warning() {
     for (second, warnings) in [(vec![("y", 5)], 0), (vec![], 1)] {
         let rulers = vec![ruler(&[("x", 5)], "http://m"), ruler(&second, "http://m")];
-        let status = ClusterRules::new(Arc::new(Rulers(Some(rulers)))).status(&[TenantId::anonymous()]).await;
+        let status = ClusterRules::new(Arc::new(Rulers(rulers))).status(&[TenantId::anonymous()]).await;
         assert_eq!(status.warnings.len(), warnings);
     }
 }

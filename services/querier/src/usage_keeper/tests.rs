@@ -4,10 +4,10 @@ use usage::{SinceReason, UsageQuery, UsageSource, UsageState};
 use super::*;
 
 /// A ruler that returns this response to every call.
-struct Fixed(Result<Option<Bytes>, RpcError>);
+struct Fixed(Result<Bytes, RpcError>);
 
 impl UsageNode for Fixed {
-    fn exchange(&self, _: Bytes) -> RpcFuture<Option<Bytes>> {
+    fn exchange(&self, _: Bytes) -> RpcFuture<Bytes> {
         futures::future::ready(self.0.clone()).boxed()
     }
 }
@@ -55,11 +55,7 @@ async fn the_uses_of_a_querier_outlive_it_and_the_ruler() {
 }
 
 #[tokio::test]
-async fn an_earlier_version_hides_what_is_unused_and_a_failure_is_a_warning() {
-    let beside_earlier = querier(Arc::new(Fixed(Ok(None))));
-    assert_eq!(beside_earlier.refresh().await, [""; 0]);
-    assert_eq!(state(&beside_earlier), (UsageState::Unknown, SinceReason::EarlierVersion));
-
+async fn a_failure_is_a_warning() {
     let cut_off = querier(Arc::new(Fixed(Err(RpcError("refused".to_owned())))));
     assert_eq!(cut_off.refresh().await, ["node ruler did not respond, its latest uses may be missing: refused"]);
 }

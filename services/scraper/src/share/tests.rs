@@ -116,7 +116,6 @@ fn equal_nodes(host: Option<&str>) -> TestControlPlane {
     for name in ["a", "b", "c"] {
         control_plane.join_as(name, Roles::ALL, &format!("{}:9095", host.unwrap_or(name)));
     }
-    control_plane.enable_stable_targets();
     control_plane
 }
 
@@ -139,7 +138,7 @@ fn duties(map: &ClusterMap, found: &Target) -> Vec<String> {
 }
 
 #[test]
-fn a_target_keeps_its_scraper_when_its_settings_change_once_all_nodes_can_do_that() {
+fn a_target_keeps_its_scraper_when_its_settings_change() {
     let moves = |map: &ClusterMap| {
         (0..50).any(|n| {
             let address = format!("host-{n}:9100");
@@ -147,9 +146,7 @@ fn a_target_keeps_its_scraper_when_its_settings_change_once_all_nodes_can_do_tha
             duties(map, &target(&address, &[], "")) != duties(map, &changed)
         })
     };
-    let mut control_plane = TestControlPlane::with_scrapers(&["s0", "s1", "s2"]);
-    assert!(moves(control_plane.map()), "older scrapers share by all labels");
-    control_plane.enable_stable_targets();
+    let control_plane = TestControlPlane::with_scrapers(&["s0", "s1", "s2"]);
     assert!(!moves(control_plane.map()));
 }
 

@@ -1,7 +1,7 @@
 //! Cluster maps with scrapers, created like those of a control plane.
 
 use cluster::{
-    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, Feature, Incarnation, NodeId, NodeState,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, Incarnation, NodeId, NodeState,
     ReplicatedState, Role, Roles, Zone,
 };
 
@@ -38,10 +38,6 @@ impl TestControlPlane {
 
     pub(crate) fn join(&mut self, name: &str) {
         self.join_as(name, Roles::one(Role::Scraper), "a:1");
-    }
-
-    pub(crate) fn enable_stable_targets(&mut self) {
-        self.apply(&ClusterCommand::EnableFeature { feature: Feature::StableTargets, seen: self.map().version() });
     }
 
     pub(crate) fn join_as(&mut self, name: &str, roles: Roles, address: &str) {

@@ -546,10 +546,9 @@ async fn the_states_of_all_scrapers_contain_all_targets() {
 async fn the_new_ring_and_the_seeded_ticks_begin_without_a_gap() {
     retry_after_stalls(|| async {
         let names = ["s0", "s1", "s2"];
-        let mut cluster = Cluster::start(&names).await;
+        let cluster = Cluster::start(&names).await;
         cluster.until_each_has("two ticks of each", &names, 2).await?;
         let before = names.map(|name| cluster.held(name));
-        cluster.control_plane.enable_stable_targets();
         cluster.publish(&[]);
         let is_shared = || names.iter().map(|name| cluster.held(name).len()).sum::<usize>() == TARGETS;
         // The sum can be right by chance while a scraper still has the old map.

@@ -110,35 +110,6 @@ fn a_rejection_prints_the_steps_of_a_repair() -> Result<()> {
 }
 
 #[test]
-fn ingesters_with_the_probe_of_0_8_are_not_rolled_by_kubernetes_1_37() -> Result<()> {
-    let Some(chart) = Chart::new()? else { return Ok(()) };
-    let mut live = json!(chart.render(&roles(&json!({"updateStrategy": "OnDelete"})))?);
-    let new = live["StatefulSet/ingester"]["spec"]["template"].clone();
-    let mut old = new.clone();
-    old["spec"]["containers"][0]["readinessProbe"]["exec"]["command"][2] = json!("wget | grep -qE '^repaired'");
-    for (kubernetes, ingesters, expected) in [
-        ("1.37.0", [&old, &old, &old], Some("in ingester-0 ingester-1 ingester-2;")),
-        ("1.38.2-eks-1", [&new, &old, &new], Some("in ingester-1;")),
-        ("1.37.0", [&new, &new, &new], None),
-        ("1.36.4", [&old, &old, &old], None),
-    ] {
-        for (ordinal, pod) in ingesters.into_iter().enumerate() {
-            live[format!("Pod/ingester-{ordinal}")] = pod.clone();
-        }
-        let output = hook_output(&chart, &chart.upgrade_on(kubernetes, &live, &roles(&json!({})))?, 0)?;
-        match expected {
-            Some(pods) => assert!(output.contains(pods) && output.ends_with("exit 1\n"), "{kubernetes}: {output}"),
-            None => assert_eq!(output, "exit 0\n", "{kubernetes}"),
-        }
-    }
-    live["Pod/ruler-0"] = live["StatefulSet/ruler"]["spec"]["template"].clone();
-    live["Pod/ruler-1"] = old;
-    let output = hook_output(&chart, &chart.upgrade_on("1.37.0", &live, &roles(&json!({})))?, 0)?;
-    assert!(output.contains(" ingester-2 ruler-1;"), "{output}");
-    Ok(())
-}
-
-#[test]
 fn the_hook_rejects_a_restart_while_a_stateful_pod_terminates() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     let mut live = json!(chart.render(&roles(&json!({})))?);

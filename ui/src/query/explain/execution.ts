@@ -6,7 +6,7 @@ export interface Execution {
   reusedSteps: number;
   /** Why no step came from the result cache. */
   cacheReason: string | null;
-  /** The share of samples for which skeletons stood, from 0 to 1. Older servers lack it. */
+  /** The share of samples for which skeletons stood, from 0 to 1. */
   skeletonShare?: number;
   skeletonReason?: string | null;
   slices: Slice[];

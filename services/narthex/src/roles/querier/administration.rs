@@ -33,8 +33,7 @@ impl Administration for Admin {
                 RecentSamples::Local(local) => &*local.blocks,
                 RecentSamples::Cluster(cluster) => cluster,
             };
-            let features = self.mode.features_for_deletion(&map);
-            let deletion = request.prepare(&map, features, &self.tenants, blocks, clock::now()).await?;
+            let deletion = request.prepare(&map, &self.tenants, blocks, clock::now()).await?;
             let Some(deletion) = deletion else { return Ok(()) };
             let id = deletion.id;
             self.mode.propose(ClusterCommand::DeleteSeries(deletion)).await.map_err(AdminError::ControlPlane)?;
