@@ -37,7 +37,7 @@ run: setup ## build a faster binary and start all roles in one process, with dat
 	@echo "  curl 'localhost:9090/api/v1/query?query=rate(process_cpu_seconds_total%5B1m%5D)'"
 	@echo "  curl 'localhost:9090/api/v1/targets'"
 	@echo
-	$(TARGET)/quick/narthex all --config.file=deploy/config/prometheus.yml --storage.path=data --web.enable-lifecycle
+	$(TARGET)/quick/narthex all --config.file=deploy/config/prometheus.yml --storage.path=data --web.enable-lifecycle --web.enable-remote-write-receiver
 
 # Only the copy needs the rights of root, so that the build stays the user's. PREFIX and DESTDIR are as usual.
 PREFIX ?= /usr/local
@@ -91,11 +91,12 @@ test-e2e: setup-tests ## end-to-end tests only: the binary beside Prometheus and
 check-skipped:
 	@$(TEST_DATA) tools/skipped.sh --judge $(SKIPPED)
 
-check: setup-tests check-ui ## format, lints and unused dependencies, warnings as errors
+check: setup-tests check-ui ## format, lints, unused dependencies and links in the code's documentation, warnings as errors
 	cargo fmt --all --check
 	@tools/build/check-features.sh
 	@PATH="$$PATH:$(CACHE)/narthex-tools/bin"; ! command -v cargo-machete >/dev/null || cargo-machete
 	cargo clippy --workspace --all-targets --quiet -- -D warnings
+	@$(MAKE) --no-print-directory doc
 
 check-dependencies: ## licences, sources and duplicate versions of crates, by deny.toml
 	@command -v cargo-deny >/dev/null || { echo "cargo-deny is missing; get it with: cargo install --locked cargo-deny"; exit 1; }
@@ -105,7 +106,7 @@ fmt: ## format the code
 	cargo fmt --all
 
 doc: setup ## documentation of the code, as HTML
-	cargo doc --workspace --no-deps --quiet
+	RUSTDOCFLAGS="-D rustdoc::broken_intra_doc_links" cargo doc --workspace --no-deps --quiet
 	@echo "open $(TARGET)/doc/narthex/index.html"
 
 # Builds ui/dist, which is committed and embedded into the binary.

@@ -39,11 +39,13 @@ done
 without_rest=(--workspace --exclude chaos --exclude benches --exclude instructions)
 
 with_nextest() {
-  local quick examples
+  local quick examples judges='binary_id(chaos::chaos) & (test(rules::) | test(an_ordinary_life) | test(failover::))'
   quick="(not (package(e2e) | package(chaos) | package(benches) | package(instructions) | $(filter slow))) | $(filter main-job)"
   case ${1:-} in
     --quick) set -- "${without_rest[@]}" -E "$quick" ;;
-    --rest) set -- --workspace -E "not ($quick)" && examples=$(with_examples --workspace) ;;
+    --rest)
+      cargo nextest run --workspace --profile judges --test-threads 3 -E "$judges" || return
+      set -- --workspace -E "not ($quick) and not ($judges)" && examples=$(with_examples --workspace) ;;
     *) examples=$(with_examples "$@") ;;
   esac
   cargo nextest run --no-tests=pass --test-threads $((3 * $(getconf _NPROCESSORS_ONLN))) "$@" || return

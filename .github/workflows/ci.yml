@@ -55,6 +55,21 @@ jobs:
             tar -xzf "$archive" --strip-components 1
             echo "NARTHEX_${name^^}=/opt/$name/$name" >>"$GITHUB_ENV"
           done
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - name: Install Azurite and the proxies that tests run
+        shell: bash
+        run: |
+          npm install --prefix /opt/azurite azurite@3
+          GOBIN=/opt/proxies go install github.com/prometheus-community/prom-label-proxy@latest
+          GOBIN=/opt/proxies go install github.com/oauth2-proxy/oauth2-proxy/v7@latest
+          {
+            echo NARTHEX_AZURITE=/opt/azurite/node_modules/.bin/azurite-blob
+            echo NARTHEX_LABEL_PROXY=/opt/proxies/prom-label-proxy
+            echo NARTHEX_OAUTH2_PROXY=/opt/proxies/oauth2-proxy
+          } >>"$GITHUB_ENV"
       - run: .ci/run
 
   upgrades:

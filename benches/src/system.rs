@@ -230,7 +230,7 @@ impl System {
         }
         match self.kind {
             Kind::Narthex | Kind::NarthexInterval | Kind::Parquet | Kind::Baseline => {
-                command.arg("all");
+                command.args(["all", "--web.enable-remote-write-receiver"]);
                 command.arg(format!("--config.file={config}"));
                 command.arg(format!("--storage.path={storage}"));
                 command.arg(format!("--web.listen-address={address}"));

@@ -7,6 +7,7 @@ processes:
     program: narthex
     args:
     - all
+    - --web.enable-remote-write-receiver
     - --config.file={folder}/config.yml
     - --storage.path={folder}/data
     - --web.listen-address={all}

@@ -163,6 +163,7 @@ fn start_reference(binary: &Path, folder: &Path, workload: &Workload) -> Result<
     let mut command = process::command(binary);
     command.current_dir(folder).args(["all", "--config.file=reference.yml", "--storage.path=reference"]);
     command.arg(format!("--web.listen-address={address}")).arg(workload.tenants_flag());
+    command.arg("--web.enable-remote-write-receiver");
     let mut process = Process::start(command, &folder.join("reference.log"))?;
     process.until_ready(&address, "/-/ready", PATIENCE)?;
     Ok((process, address))

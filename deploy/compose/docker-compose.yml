@@ -142,7 +142,7 @@ services:
     restart: unless-stopped
     command: [haproxy, -db, -f, /etc/narthex/haproxy.cfg]
     volumes: [*files]
-    ports: ["9090:9090", "9091:9090"]
+    ports: ["127.0.0.1:9090:9090", "127.0.0.1:9091:9090"]
     # At an upgrade, the queriers have to give up these ports first.
     depends_on: [querier-1, querier-2]
 

@@ -181,6 +181,8 @@ externalUrl: ""
 # With a host, an Ingress exposes queries, remote write and the web UI.
 ingress:
   host: ""
+  # Whether the Ingress checks credentials, or admits only trusted clients. Otherwise it needs `users`.
+  authenticates: false
   className: ""
   annotations: {}
   # A Secret with the host's TLS certificate.

@@ -40,7 +40,10 @@ async function enterToken(page, token) {
   await page.keyboard.press('Enter');
 }
 
+const asOperator = (page) => page.setExtraHTTPHeaders({ authorization: `Bearer ${TOKENS.operator}` });
+
 check('finds one of 1,000 tenants, and keeps nothing of the previous one', async (page, { trusting: { url } }) => {
+  await asOperator(page);
   await page.goto(url);
   await see(page, 'sold_dates');
   assert.equal(tenantInAddress(page), 'anonymous');
@@ -71,6 +74,7 @@ check('finds one of 1,000 tenants, and keeps nothing of the previous one', async
 });
 
 check('queries across tenants, and asks for one where a page needs one', async (page, { trusting: { url } }) => {
+  await asOperator(page);
   const refused = watchRefusals(page);
   await page.goto(`${url}${queryPath('stock')}&tenant=team-a`);
   await tenantButton(page).click();
@@ -87,13 +91,11 @@ check('queries across tenants, and asks for one where a page needs one', async (
   assert.deepEqual(refused, []);
 });
 
-check('offers all tenants only to an operator with a password', async (page, { trusting, closed }) => {
+check('offers all tenants only to an operator', async (page, { trusting, closed }) => {
   const refused = watchRefusals(page);
   const offer = page.getByRole('dialog').getByRole('button', { name: 'All tenants' });
   await page.goto(`${trusting.url}${queryPath('stock')}&tenant=@all`);
   await see(page, 'Only an authenticated operator can read all tenants.');
-  await tenantButton(page).click();
-  await see(page, '900 more');
   assert.equal(await offer.count(), 0);
 
   await page.setExtraHTTPHeaders({ authorization: `Basic ${btoa(`${OPERATOR.username}:${OPERATOR.password}`)}` });
@@ -110,6 +112,7 @@ check('offers all tenants only to an operator with a password', async (page, { t
 });
 
 check('shows an operator the homes of tenants', async (page, { trusting: { url } }) => {
+  await asOperator(page);
   const homes = [
     { tenant: 'team-a', groups: [3], nextGroups: [3, 5], formerGroups: [], share: 0.75 },
     { tenant: ODD_TENANT, groups: [1, 2], nextGroups: null, formerGroups: [0], share: null },
@@ -126,6 +129,7 @@ check('shows an operator the homes of tenants', async (page, { trusting: { url }
 });
 
 check('shows an operator the server, and the limits and pairs of all', async (page, { trusting: { url } }) => {
+  await asOperator(page);
   const withTenant = new Set();
   page.on('request', (request) => request.headers()['x-scope-orgid'] && withTenant.add(request.url().split('/v1/')[1]));
   await page.goto(`${url}status?tenant=team-a`);
@@ -261,6 +265,7 @@ check('shows pairs, and nothing of tenants, while these are off', async (page, {
 check(
   'fits a phone, and has no faults of accessibility',
   async (page, { trusting: { url } }) => {
+    await asOperator(page);
     const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
     const inspect = async () => {
       assert.equal(await isWiderThanScreen(page), false);

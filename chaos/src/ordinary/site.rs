@@ -178,7 +178,8 @@ impl Machine {
         let mut command = process::command(&self.binary);
         // Paths are relative, because the nodes of a cluster must have their rule files at the same path.
         command.current_dir(&self.folder).args(["all", "--config.file=prometheus.yml", "--storage.path=data"]);
-        command.arg("--web.enable-lifecycle").arg(format!("--web.listen-address={}", self.http)).args(&self.flags);
+        command.args(["--web.enable-lifecycle", "--web.enable-remote-write-receiver"]);
+        command.arg(format!("--web.listen-address={}", self.http)).args(&self.flags);
         self.process = Some(Process::start(command, &self.folder.join("log"))?);
         Ok(())
     }

@@ -282,6 +282,9 @@ impl<'a> Nodes<'a> {
     }
 
     fn write_tenants(&self, name: &str, text: &str) -> Result<()> {
+        // In the last release, a caller without a token is an operator, and the key is unknown.
+        let with_operator = text.replacen('{', &format!("{{\"operator_tokens\": {},", rig::operator::tokens()), 1);
+        let text = if self.nodes[name].earlier.is_none() { &with_operator } else { text };
         config::replace(&self.run.folder.join(format!("{name}.tenants")), text)
     }
 
@@ -544,7 +547,9 @@ impl Nodes<'_> {
     }
 
     fn client(&self, name: &str) -> Client {
-        Client::new(&self.nodes[name].description.http, STATUS_TIMEOUT)
+        let node = &self.nodes[name];
+        Client::new(&node.description.http, STATUS_TIMEOUT)
+            .with_default_token(node.earlier.is_none().then_some(rig::operator::TOKEN))
     }
 }
 

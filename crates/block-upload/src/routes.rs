@@ -44,7 +44,7 @@ impl Uploads {
             .route("/api/v1/upload/block/{block}/files", post(files))
             .route("/api/v1/upload/block/{block}/finish", post(finish))
             .route("/api/v1/upload/block/{block}/check", get(check));
-        server::reject_foreign_pages(routes.with_state(self.clone()), |_| false)
+        routes.with_state(self.clone())
     }
 
     fn respond(&self, caller: &Caller, result: Result<Value, Error>) -> Response {

@@ -140,10 +140,8 @@ pub(crate) fn effects(problem: &Problem) -> &'static [(ClusterService, ServiceHe
         | IngestersIdle
         | LocalBucket
         | MetadataDropped
-        | MonitorsMayReadFiles
         | NodeNameShared
         | NodesOfOtherCluster
-        | OperatorRoutesOpen
         | ParquetCheckFailed
         | PrometheusDataNotImported
         | RangeClosedTwice

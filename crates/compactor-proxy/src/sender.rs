@@ -93,7 +93,7 @@ impl Relay {
             };
             router = router.route(path, any(pass_on));
         }
-        server::reject_foreign_pages(router, |_| false)
+        router
     }
 
     async fn pass_on(

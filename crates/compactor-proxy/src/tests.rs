@@ -105,14 +105,12 @@ async fn equal_nodes_send_uploads_to_one_compactor_and_serve_backups_themselves(
 }
 
 #[tokio::test]
-async fn a_querier_without_the_flags_or_a_foreign_page_reaches_no_compactor() {
+async fn a_querier_without_the_flags_reaches_no_compactor() {
     let (destination, _stop) = listen(Routes::new(compactor("b")), "b").await;
-    let closed = querier(Some(destination.clone()), None, EnabledApis { uploads: false, backups: false, admin: false });
+    let closed = querier(Some(destination), None, EnabledApis { uploads: false, backups: false, admin: false });
     check(&closed, "POST", FILES, 404, "").await;
     check(&closed, "GET", "/api/v1/backup", 404, "").await;
     check(&closed, "POST", "/api/v1/admin/removals/now", 403, "--web.enable-admin-api").await;
-    let open = querier(Some(destination), None, ALL);
-    assert_eq!(send(&open, "POST", FILES, &[("origin", "https://other")], Body::empty()).await.status(), 403);
 }
 
 #[tokio::test]

@@ -32,6 +32,8 @@ pub struct TenantsFile {
     /// With `trust_header`, the value of `X-Scope-OrgID` that stands for an operator. Requests without the header are
     /// then rejected.
     pub operator_name: Option<TenantId>,
+    /// Their holders are operators. The permissions limit what they may do with the data of tenants.
+    pub operator_tokens: Vec<TenantToken>,
     /// Whether requests without header and token are rejected. Otherwise they belong to the default tenant.
     pub require_tenant: bool,
     /// The default tenant's name in requests, if it is not `anonymous`.

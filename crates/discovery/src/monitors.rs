@@ -20,12 +20,10 @@ use process::task;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tracing::warn;
 
 use crate::Dependencies;
 use crate::kubernetes::{KubernetesApi, Metadata, ObjectBody, ObjectSelection, ResourceKind, Watch, Watches, decode};
 use crate::metrics::DiscoveryMetrics;
-use crate::problems::ProblemSlot;
 pub use events::{EventError, MonitorRejection};
 use local_access::{AmbientAccess, local_access};
 use settings::{Asset, Assets, MonitorError};
@@ -52,9 +50,8 @@ pub struct MonitorSelection {
     pub labels: String,
     /// A selector for the labels of the objects' namespaces. Empty for all.
     pub namespace_labels: String,
-    /// The namespaces whose objects may use files and credentials of the process; `*` stands for all. `None` if the
-    /// user has not decided, which allows all.
-    pub file_namespaces: Option<Vec<String>>,
+    /// The namespaces whose objects may use files and credentials of the process; `*` stands for all.
+    pub file_namespaces: Vec<String>,
 }
 
 /// An object that defines jobs or rules.
@@ -82,7 +79,6 @@ pub struct Monitors {
     objects: watch::Receiver<Option<Arc<Vec<MonitoringObject>>>>,
     kinds: Kinds,
     api: Arc<KubernetesApi>,
-    _problem: ProblemSlot,
     _task: task::Owned,
 }
 
@@ -118,15 +114,7 @@ impl Monitors {
         let task = task::spawn_owned("discovery", async move {
             while task::survive("Kubernetes monitors", follower.run(interval_min)).await.is_none() {}
         });
-        let problem = dependencies.shared.problems.slot(String::new());
-        if selection.file_namespaces.is_none() {
-            let description =
-                "Monitors, such as a ServiceMonitor, in any namespace can have local files sent to any address.";
-            let advice = "Name the namespaces that you trust in --kubernetes.monitors.file-namespaces.";
-            warn!(advice, "monitoring objects of every namespace may use local files");
-            problem.set(health::Problem::warning(health::ProblemName::MonitorsMayReadFiles, "", description, advice));
-        }
-        Ok(Monitors { objects, kinds, api, _problem: problem, _task: task })
+        Ok(Monitors { objects, kinds, api, _task: task })
     }
 
     /// All objects, sorted by kind and name, and a notification of each change. `None` until all kinds have been
@@ -140,12 +128,12 @@ impl Monitors {
 #[derive(Default)]
 struct Policy {
     process: AmbientAccess,
-    file_namespaces: Option<Vec<String>>,
+    file_namespaces: Vec<String>,
 }
 
 impl Policy {
     fn allows_files(&self, namespace: &str) -> bool {
-        self.file_namespaces.as_ref().is_none_or(|names| names.iter().any(|name| name == namespace || name == "*"))
+        self.file_namespaces.iter().any(|name| name == namespace || name == "*")
     }
 }
 
@@ -289,7 +277,7 @@ pub(crate) fn read(json: &[u8]) {
     for (kind, _) in KINDS {
         let Ok(decoded) = decode(kind, json) else { continue };
         if let ObjectBody::Spec(spec) = &decoded.object.body {
-            let policy = Policy { file_namespaces: Some(Vec::new()), ..Policy::default() };
+            let policy = Policy::default();
             drop(wanted(kind, &decoded.object.metadata, spec, &policy, &mut Assets::default()));
         }
     }

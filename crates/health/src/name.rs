@@ -62,14 +62,12 @@ problem_names! {
     LogFailing,
     MapNotRestored,
     MetadataDropped,
-    MonitorsMayReadFiles,
     NoLeader,
     NodeDown,
     NodeNameShared,
     NodesOfOtherCluster,
     NodesUnreachable,
     NotificationsFailing,
-    OperatorRoutesOpen,
     OutOfMemory,
     PairDiscardsSite,
     PairLabelCollision,
@@ -155,10 +153,8 @@ impl ProblemName {
             | HomeFull
             | MapNotRestored
             | MetadataDropped
-            | MonitorsMayReadFiles
             | NodeNameShared
             | NotificationsFailing
-            | OperatorRoutesOpen
             | PairDiscardsSite
             | PairLabelCollision
             | RemovedTokenInUse

@@ -5,40 +5,24 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Request;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::middleware::{Next, from_fn};
 use axum::response::IntoResponse;
 
 const REJECTION: &str =
     "requests from other web pages may not change this server, unless --web.cors.origin names them\n";
 
-/// Puts the check in front of `router`. `is_trusted` gets the `Origin` of a page that is not served from here.
-pub fn reject_foreign_pages(router: Router, is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static) -> Router {
-    let is_guarded = |path: &str| {
-        matches!(path, "/-/reload" | "/-/quit")
-            || path.starts_with("/api/v1/admin/")
-            || path.starts_with("/api/v1/upload/")
-    };
-    reject(router, is_guarded, is_trusted)
-}
-
-/// Like [`reject_foreign_pages`], for the routes that write samples.
-pub fn reject_foreign_writes(router: Router, is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static) -> Router {
-    let is_write = |path: &str| {
-        path == "/api/v1/write" || path.ends_with("/otlp/v1/metrics") || path.starts_with("/api/v1/import/")
-    };
-    reject(router, is_write, is_trusted)
-}
-
-fn reject(
+/// Puts the check in front of all routes of `router`, but those that `only_reads`. `is_trusted` gets the `Origin` of a page that
+/// is not served from here.
+pub fn reject_foreign_pages(
     router: Router,
-    is_guarded: fn(&str) -> bool,
+    only_reads: fn(&Method, &str) -> bool,
     is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static,
 ) -> Router {
     let is_trusted = Arc::new(is_trusted);
     router.layer(from_fn(move |request: Request, next: Next| {
-        let is_rejected = is_guarded(request.uri().path())
-            && !request.method().is_safe()
+        let is_rejected = !request.method().is_safe()
+            && !only_reads(request.method(), request.uri().path())
             && !is_own_page_or_no_page(&request)
             && !header(request.headers(), "origin").is_some_and(|origin| is_trusted(origin));
         async move { if is_rejected { (StatusCode::FORBIDDEN, REJECTION).into_response() } else { next.run(request).await } }
@@ -77,8 +61,8 @@ mod tests {
 
     async fn status(method: &str, path: &str, headers: &[(&str, &str)]) -> u16 {
         let router = Router::new().route("/{*any}", axum::routing::any(|| async { "done" }));
-        let router = reject_foreign_pages(router, |origin| origin == "https://grafana");
-        let router = reject_foreign_writes(router, |origin| origin == "https://grafana");
+        let router =
+            reject_foreign_pages(router, |_, path| path == "/api/v1/query", |origin| origin == "https://grafana");
         let mut request = Request::builder().method(method).uri(path).header("host", "narthex:9090");
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -102,12 +86,7 @@ mod tests {
             (&[(origin, "http://narthex:9090"), (site, "cross-site")], 403),
             (&[(site, "same-site")], 403),
         ] {
-            for path in ["/-/reload", "/-/quit", "/api/v1/admin/tsdb/delete_series", "/api/v1/admin/tsdb/snapshot"] {
-                assert_eq!(status("POST", path, headers).await, expected, "{path} {headers:?}");
-            }
-            for path in ["/api/v1/write", "/api/v1/import/prometheus", "/api/v1/otlp/v1/metrics", "/otlp/v1/metrics"] {
-                assert_eq!(status("POST", path, headers).await, expected, "{path} {headers:?}");
-            }
+            assert_eq!(status("POST", "/api/v1/write", headers).await, expected, "{headers:?}");
             assert_eq!(status("PUT", "/-/quit", headers).await, expected, "{headers:?}");
             assert_eq!(status("POST", "/api/v1/query", headers).await, 200, "{headers:?}");
         }

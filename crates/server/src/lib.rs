@@ -27,7 +27,7 @@ pub use body::{BodyError, BodyReader, ReadTimeout, read_body, reserved_body};
 pub use client::{RequestClient, TokenName, truncated_header};
 pub use connection_pin::ConnectionPin;
 pub use connections::{IdleTime, ListenerMetrics, default_connections_max};
-pub use foreign_pages::{reject_foreign_pages, reject_foreign_writes};
+pub use foreign_pages::reject_foreign_pages;
 pub use host::{host_name, reachable_address};
 pub use listen::{CONNECTION_AGE_MAX, Limits, ListenError, Probes, Server, status_only};
 pub use login::{LoginStatus, TokenChecker};

@@ -112,8 +112,7 @@ impl Access {
         &self.0.writes
     }
 
-    /// Identifies the caller on a listener that is not behind the guard. Such listeners know no operators, so a header
-    /// needs a token or `trust_header`.
+    /// Identifies the caller on a listener that is not behind the guard. A header needs a token or `trust_header`.
     pub fn identify(&self, headers: &HeaderMap, need: Need) -> Result<Caller, Denial> {
         self.identify_after(LoginStatus::NotNeeded, headers, need)
     }

@@ -17,7 +17,9 @@ pub enum Denial {
     AllWithTenant,
     #[error("X-Scope-OrgID: @all only reads, and takes no backups: name one tenant for this request")]
     AllOnlyReads,
-    #[error("X-Scope-OrgID: @all needs an operator's password or, behind a gateway, the operator_name as in NAME|@all")]
+    #[error(
+        "X-Scope-OrgID: @all needs an operator's password or token, or behind a gateway, the operator_name as in NAME|@all"
+    )]
     AllNeedsOperator,
     #[error(
         "X-Scope-OrgID is malformed: a tenant has 1 to {} of a-z A-Z 0-9 ! - _ . * ' ( ), and | separates tenants",
@@ -40,7 +42,9 @@ pub enum Denial {
     UnknownTenant(TenantId),
     #[error("the token lacks the right {}", .0.as_str())]
     MissingPermission(Permission),
-    #[error("this route does not exist, or is for operators")]
+    #[error(
+        "this route does not exist, or is for operators: users of --web.config.file, and holders of operator_tokens"
+    )]
     NotOperator,
     #[error("tenants are not on yet at this node: it has no cluster map, or waits until the map records them")]
     NotOnYet,

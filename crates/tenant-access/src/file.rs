@@ -54,6 +54,7 @@ impl LoadedFile {
         for (id, tenant) in &file.tenants {
             tokens.extend(tenant.tokens.iter().map(|token| (token.sha256, (id.clone(), token.clone()))));
         }
+        tokens.extend(file.operator_tokens.iter().map(|token| (token.sha256, (TenantId::anonymous(), token.clone()))));
         Ok(LoadedFile { file: Arc::new(file), tokens, checksum: checksum(text) })
     }
 }

@@ -180,6 +180,10 @@ impl Guard {
 
 fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: LoginStatus) -> Result<Caller, Denial> {
     let unlisted = routes::unlisted_tenants(request.method(), request.uri().path());
+    if route == Some(Route::Metrics) && login == LoginStatus::NotNeeded && in_force.loaded.file.operator_name.is_none()
+    {
+        return Ok(Caller::new(Vec::new(), false));
+    }
     let identity = match RequestIdentity::resolve(in_force, request.headers(), login, unlisted) {
         Err(_) if route == Some(Route::Probe) && login == LoginStatus::NotNeeded => {
             return Ok(Caller::new(Vec::new(), false));
@@ -193,7 +197,7 @@ fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: Log
         Some(Route::Overview | Route::ProcessStatus) => Need::Permission(Permission::Read),
         Some(Route::Needs(need)) => need,
         None if identity.reads_all() && !request.method().is_safe() => return Err(Denial::AllOnlyReads),
-        None => Need::Operator,
+        Some(Route::Metrics) | None => Need::Operator,
     };
     identity.admit(need)
 }
@@ -224,15 +228,13 @@ fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: LoginStatus) -> 
     };
     let name = |id| if file.enabled { file.name(id) } else { TenantId::ANONYMOUS };
     let entry = |id| {
-        let is_open = !file.enabled || (TenantId::is_anonymous(id) && !file.require_tenant);
-        let is_usable = !identity.is_operator || login == LoginStatus::User || file.trust_header || is_open;
-        let permissions =
-            Permission::ALL.into_iter().filter(|right| is_usable && identity.has(*right)).map(Permission::as_str);
+        let permissions = Permission::ALL.into_iter().filter(|right| identity.has(*right)).map(Permission::as_str);
         json!({ "name": name(id), "rights": permissions.collect::<Vec<_>>() })
     };
     let mut tenants: Vec<Value> = match identity.is_operator {
         true if enabled => file.tenants.keys().map(entry).collect(),
         true => vec![entry(&default)],
+        false if identity.is_anonymous() && !file.require_tenant => vec![entry(&default)],
         false => identity.named.iter().map(entry).collect(),
     };
     tenants.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
@@ -240,6 +242,9 @@ fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: LoginStatus) -> 
         json!({ "enabled": enabled, "operator": identity.is_operator, "default": name(&default), "tenants": tenants });
     if enabled && identity.all_tenants != AllTenants::Forbidden {
         list["canReadAll"] = Value::Bool(true);
+    }
+    if identity.is_anonymous() {
+        list["anonymous"] = Value::Bool(true);
     }
     Ok(list)
 }

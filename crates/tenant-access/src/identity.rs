@@ -39,7 +39,7 @@ pub(crate) enum Unlisted {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AllTenants {
     Forbidden,
-    /// The request has an operator's password or the `operator_name`.
+    /// The request has an operator's password or token, or the `operator_name`.
     Permitted,
     /// Like `Permitted`, and the request names `@all`.
     Requested,
@@ -101,9 +101,7 @@ impl<'a> RequestIdentity<'a> {
                 LoginStatus::Missing if is_missing && has_token => Err(Denial::FileMissing),
                 LoginStatus::Missing => Err(Denial::NoCredentials),
                 LoginStatus::User => Ok(RequestIdentity { is_undecided, ..operator }),
-                LoginStatus::NotNeeded => {
-                    Ok(RequestIdentity { is_undecided, is_operator: !(is_missing && is_undecided), ..operator })
-                }
+                LoginStatus::NotNeeded => Ok(RequestIdentity { is_undecided, is_operator: !is_missing, ..operator }),
             };
         }
         let TenantHeader { names, has_all } = parse_header(headers)?;
@@ -114,6 +112,10 @@ impl<'a> RequestIdentity<'a> {
         let tenant = RequestIdentity { named: Vec::new(), is_operator: false, ..operator };
         let only = |id: &TenantId| !has_all && names.iter().all(|name| name.as_str() == file.name(id));
         match token(&in_force.loaded, headers)? {
+            Some((_, token)) if file.operator_tokens.iter().any(|of_operator| of_operator.sha256 == token.sha256) => {
+                let operator = RequestIdentity { token: Some(token), ..operator };
+                operator.with_operator_header(TenantHeader { names, has_all }, unlisted)
+            }
             Some((id, token)) if only(id) => {
                 Ok(RequestIdentity { named: vec![id.clone()], token: Some(token), ..tenant })
             }
@@ -121,10 +123,9 @@ impl<'a> RequestIdentity<'a> {
             // `trust_header` does not replace the passwords of the listener.
             None if login == LoginStatus::Missing => Err(Denial::NoCredentials),
             None if names_operator => operator.with_operator_header(TenantHeader { names, has_all }, unlisted),
-            // Without users, an anonymous caller is an operator, but must not read the tenants that have tokens.
             None if has_all => Err(Denial::AllNeedsOperator),
             None if names.is_empty() && file.operator_name.is_some() => Err(Denial::NoTenant),
-            None if names.is_empty() => Ok(RequestIdentity { is_operator: true, ..tenant }),
+            None if names.is_empty() => Ok(tenant),
             // To name the default tenant gives no more than to name none.
             None if file.trust_header || (only(&TenantId::anonymous()) && !file.require_tenant) => {
                 Ok(RequestIdentity { named: stored(file, names, Unlisted::Reject)?, ..tenant })
@@ -154,6 +155,11 @@ impl<'a> RequestIdentity<'a> {
             all_tenants: AllTenants::Requested,
             ..self
         })
+    }
+
+    /// Whether the request has neither credentials nor a tenant's name, while tenants are on.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        !self.is_operator && self.named.is_empty()
     }
 
     pub(crate) fn reads_all(&self) -> bool {

@@ -27,3 +27,4 @@ pub use denied::Denial;
 pub use file::{TenantsFileError, check_file};
 pub use identity::{ALL_TENANTS, TENANT_HEADER, token_hash};
 pub use reload::{EnableFeatures, ReloadError};
+pub use routes::only_reads;

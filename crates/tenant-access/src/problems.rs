@@ -18,37 +18,14 @@ pub(crate) fn report(access: &Access, health: &ProblemRegistry) {
 }
 
 impl Access {
-    /// Lists a problem while tenants have tokens or a gateway, and a request without credentials is an operator's.
-    /// Lists another while such a request can read the results of federated rules.
-    pub fn warn_of_open_routes(&self, health: &ProblemRegistry, has_users: impl Fn() -> bool + Send + Sync + 'static) {
-        let has_users = Arc::new(has_users);
-        let has_passwords = Arc::clone(&has_users);
+    /// Lists a problem while a request without credentials can read the results of federated rules.
+    pub fn warn_of_exposed_sources(
+        &self,
+        health: &ProblemRegistry,
+        has_users: impl Fn() -> bool + Send + Sync + 'static,
+    ) {
         let tenants = self.tenants().clone();
-        health
-            .add_source(move || (tenants.current().exposes_source_tenants() && !has_passwords()).then(exposed_sources));
-        let access = Arc::downgrade(&self.0);
-        health.add_source(move || {
-            let loaded = Access(access.upgrade()?).in_force().loaded;
-            let file = &loaded.file;
-            if !file.enabled || has_users() || file.operator_name.is_some() {
-                return None;
-            }
-            let (cause, advice) = if file.trust_header {
-                (
-                    "A request that the gateway forwards without X-Scope-OrgID gets operator access",
-                    "Set operator_name in --tenants.file.",
-                )
-            } else if !loaded.tokens.is_empty() {
-                (
-                    "Tenants have tokens, but a request without one gets operator access",
-                    "Add basic_auth_users to --web.config.file.",
-                )
-            } else {
-                return None;
-            };
-            let description = format!("{cause}: the configuration, /metrics and the status of all tenants are open.");
-            Some(Problem::warning(ProblemName::OperatorRoutesOpen, "", description, advice))
-        });
+        health.add_source(move || (tenants.current().exposes_source_tenants() && !has_users()).then(exposed_sources));
     }
 }
 

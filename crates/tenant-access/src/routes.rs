@@ -10,6 +10,8 @@ use crate::identity::Unlisted;
 pub(crate) enum Route {
     /// A health probe. Everybody who passes the listener gets its status code, and operators also get its body.
     Probe,
+    /// `/metrics`, which is open unless the listener has users, or operators have a name.
+    Metrics,
     /// `/api/v1/status/tenants`, which the guard serves itself.
     Tenants,
     /// Shows all tenants to an operator, who therefore need not name one. Others need the permission `read`.
@@ -26,6 +28,7 @@ pub(crate) fn route(method: &Method, path: &str) -> Option<Route> {
     }
     let need = match path {
         "/-/healthy" | "/-/ready" => return Some(Route::Probe),
+        "/metrics" => return Some(Route::Metrics),
         "/version" => Need::Nothing,
         "/federate" => Need::Permission(Read),
         "/otlp/v1/metrics" => Need::Permission(Write),
@@ -37,6 +40,11 @@ pub(crate) fn route(method: &Method, path: &str) -> Option<Route> {
         _ => return None,
     };
     Some(Route::Needs(need))
+}
+
+/// Whether a request changes nothing, although its method may say so.
+pub fn only_reads(method: &Method, path: &str) -> bool {
+    route(method, path) == Some(Route::Needs(Need::Permission(Read)))
 }
 
 /// Stored rule groups outlive their tenant's entry in the file, so operators can still list and delete them.
@@ -69,7 +77,7 @@ fn below_api(path: &str) -> Option<Route> {
         "series" | "labels" | "metadata" | "read" | "status/tsdb" | "status/tsdb/blocks" | "status/usage" => Read,
         "search/metric_names" | "search/label_names" | "search/label_values" => Read,
         "targets" | "targets/metadata" | "targets/relabel_steps" | "scrape_pools" => Read,
-        "rules" | "rules/preview" | "alerts" | "alerts/episodes" | "alertmanagers" => Read,
+        "rules" | "alerts" | "alertmanagers" => Read,
         "preview" | "episodes" | "changes" | "status/senders" => Read,
         "admin/tsdb/delete_series" | "admin/tsdb/clean_tombstones" => Admin,
         _ if path.starts_with("import/prometheus/metrics/") => Write,

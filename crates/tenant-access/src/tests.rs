@@ -37,8 +37,11 @@ struct Node {
     _folder: tempfile::TempDir,
 }
 
+fn hash(token: &str) -> String {
+    token_hash(token.as_bytes()).map(|byte| format!("{byte:02x}")).concat()
+}
+
 fn file(keys: &str) -> String {
-    let hash = |token: &str| token_hash(token.as_bytes()).map(|byte| format!("{byte:02x}")).concat();
     let reader = hash("reads-a");
     let writer = hash("writes-a");
     let tokens = format!("[{{sha256: {reader}, rights: [read]}}, {{sha256: {writer}, rights: [write, rules]}}]");
@@ -168,9 +171,7 @@ async fn a_token_gives_its_rights_at_its_tenant() {
 async fn paths_that_are_not_listed_are_for_operators() {
     let node = Node::on("");
     for path in [
-        "/metrics",
-        "//metrics",
-        "/metrics/",
+        "/metrics/x",
         "/-/reload",
         "/cluster",
         "/api/v1/status/flags/given",
@@ -184,7 +185,7 @@ async fn paths_that_are_not_listed_are_for_operators() {
         "/api/v1/later",
     ] {
         let line = format!("GET {path}");
-        node.check(NotNeeded, &[(&line, &[READER], 403, "for operators"), (&line, &[], 200, "operator")]).await;
+        node.check(NotNeeded, &[(&line, &[READER], 403, "for operators"), (&line, &[], 403, "for operators")]).await;
         node.check(Missing, &[(&line, &[], 401, "needs a token")]).await;
         node.check(User, &[(&line, &[], 200, "operator")]).await;
     }
@@ -214,7 +215,9 @@ async fn a_header_alone_counts_only_if_it_is_trusted() {
     ];
     untrusted.check(NotNeeded, cases).await;
     untrusted.check(User, &[(QUERY, &[(ORG, "b|a")], 200, "operator a|b "), (QUERY, &[(ORG, "c")], 403, "c is")]).await;
-    assert_eq!(untrusted.listed(NotNeeded, &[]).await["tenants"][0], json!({ "name": "a", "rights": [] }));
+    let listed = untrusted.listed(NotNeeded, &[]).await;
+    assert_eq!((&listed["operator"], &listed["anonymous"]), (&json!(false), &json!(true)));
+    assert_eq!(Vec::from_iter(listed["tenants"].as_array().unwrap().iter().map(|one| &one["name"])), ["anonymous"]);
 
     let trusted = Node::on("trust_header: true\ndefault_tenant: main\nrequire_tenant: true");
     let most = ["a"; 100].join("|");
@@ -232,8 +235,8 @@ async fn a_header_alone_counts_only_if_it_is_trusted() {
         ("POST /api/v1/write", &[(ORG, "a|b")], 400, "several tenants"),
         ("POST /api/prom/push", &[(ORG, "a")], 200, "tenant a "),
         ("POST /api/v1/receive", &[(ORG, "a")], 200, "tenant a "),
-        ("GET /metrics", &[(ORG, "a")], 403, "for operators"),
-        ("GET /api/v1/status/limits", &[], 200, "operator"),
+        ("GET /cluster", &[(ORG, "a")], 403, "for operators"),
+        ("GET /api/v1/status/limits", &[], 401, "names no tenant"),
     ];
     trusted.check(NotNeeded, cases).await;
     trusted.check(Missing, &[(QUERY, &[(ORG, "main")], 401, "needs a token"), ("GET /", &[], 200, "")]).await;
@@ -311,8 +314,8 @@ async fn a_node_without_the_file_never_takes_a_named_tenant_for_the_default() {
         let cases: &[(&str, Headers<'_>, u16, &str)] = &[
             ("POST /api/v1/write", &[WRITER], 503, "no --tenants.file"),
             (QUERY, &[], 503, "no --tenants.file"),
-            ("GET /metrics", &[(ORG, "a")], 403, ""),
-            ("POST /-/reload", &[], 200, ""),
+            ("GET /metrics", &[], 200, ""),
+            ("POST /-/reload", &[], 403, "for operators"),
         ];
         node.check(NotNeeded, cases).await;
         node.check(Missing, &cases[..1]).await;
@@ -394,25 +397,32 @@ async fn a_grant_to_a_tenant_that_anyone_can_read_is_a_problem() {
     ] {
         let text = format!("{}  {owner}: {{allowed_source_tenants: [a]}}\n", file(keys));
         let node = Node::new(Some(&text), map(&[Feature::Tenants, Feature::FederatedRules]));
-        node.access.warn_of_open_routes(&node.process.health, move || has_users);
+        node.access.warn_of_exposed_sources(&node.process.health, move || has_users);
         assert_eq!(node.problems().iter().any(|name| name == "NarthexSourceTenantsExposed"), is_listed, "{text}");
     }
 }
 
 #[tokio::test]
-async fn tokens_beside_open_operator_routes_are_a_problem() {
-    let node = Node::on("");
-    node.access.warn_of_open_routes(&node.process.health, || true);
-    assert!(node.problems().is_empty());
-    node.access.warn_of_open_routes(&node.process.health, || false);
-    assert_eq!(node.problems(), ["NarthexOperatorRoutesOpen"]);
+async fn an_operator_token_opens_all_routes_and_has_its_rights_at_every_tenant() {
+    let node = Node::on(&format!("operator_tokens: [{{sha256: {}, rights: [read]}}]", hash("operates")));
+    let operator = (AUTH, "Bearer operates");
+    let cases: &[(&str, Headers<'_>, u16, &str)] = &[
+        ("POST /-/quit", &[operator], 200, "operator anonymous"),
+        (QUERY, &[operator, (ORG, "b")], 200, "operator b "),
+        (QUERY, &[operator, (ORG, "@all")], 200, "operator a|anonymous|b "),
+        ("POST /api/v1/write", &[operator, (ORG, "b")], 403, "lacks the right write"),
+    ];
+    node.check(NotNeeded, cases).await;
+    node.check(Missing, cases).await;
+    node.check(NotNeeded, &[(QUERY, &[], 200, "tenant anonymous"), ("GET /-/ready", &[], 200, "OK\n")]).await;
+    let twice = format!("operator_tokens: [{{sha256: {}, rights: [read]}}]", hash("reads-a"));
+    assert!(node.reload(&file(&twice)).await.unwrap_err().contains("also in line 2"));
 }
 
 #[tokio::test]
-async fn behind_a_gateway_a_request_without_a_tenant_is_a_problem_until_operators_have_a_name() {
+async fn behind_a_gateway_only_the_name_of_operators_opens_their_routes() {
     let node = Node::new(Some("{enabled: true, trust_header: true}"), map(&[Feature::Tenants]));
-    node.access.warn_of_open_routes(&node.process.health, || false);
-    assert_eq!(node.problems(), ["NarthexOperatorRoutesOpen"]);
+    node.check(NotNeeded, &[("POST /-/quit", &[], 403, "for operators"), ("GET /metrics", &[], 200, "")]).await;
     for (keys, error) in
         [("operator_name: ops", "needs trust_header"), ("trust_header: true\noperator_name: a", "a is one")]
     {
@@ -423,6 +433,7 @@ async fn behind_a_gateway_a_request_without_a_tenant_is_a_problem_until_operator
     let cases: &[(&str, Headers<'_>, u16, &str)] = &[
         ("POST /-/quit", &[], 401, "names no tenant"),
         (QUERY, &[], 401, "names no tenant"),
+        ("GET /metrics", &[], 401, "names no tenant"),
         ("GET /-/ready", &[], 200, "OK\n"),
         ("GET /-/ready?repaired", &[], 200, "OK\nrepaired\n"),
         ("POST /api/v1/write", &[("thanos-tenant", "a")], 401, "names no tenant"),

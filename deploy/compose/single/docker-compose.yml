@@ -15,7 +15,7 @@ services:
     restart: unless-stopped
     stop_grace_period: 60s
     ports:
-    - "9090:9090"
+    - "127.0.0.1:9090:9090"
     volumes:
     - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
     - prometheus:/prometheus

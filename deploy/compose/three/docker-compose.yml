@@ -38,17 +38,17 @@ services:
   a:
     <<: *node
     hostname: a
-    ports: ["9090:9090"]
+    ports: ["127.0.0.1:9090:9090"]
     volumes: [*tls, *files, "a:/data"]
   b:
     <<: *node
     hostname: b
-    ports: ["9091:9090"]
+    ports: ["127.0.0.1:9091:9090"]
     volumes: [*tls, *files, "b:/data"]
   c:
     <<: *node
     hostname: c
-    ports: ["9092:9090"]
+    ports: ["127.0.0.1:9092:9090"]
     volumes: [*tls, *files, "c:/data"]
 
   certificate:

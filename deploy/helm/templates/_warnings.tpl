@@ -39,7 +39,7 @@ WARNING: {{ $groups }} groups share {{ $partitions }} partitions unevenly: some 
   "backup" "schedule bucketSecret volumeClaim scratchStorage deadlineSeconds failedJobs extraArgs resources"
   "defaultJobs" "narthex pods kubelet cadvisor apiserver"
   "dashboards" "enabled namespace labels annotations"
-  "ingress" "host className annotations tlsSecret"
+  "ingress" "host authenticates className annotations tlsSecret"
   "otlp" "enabled port"
   "tls" "enabled secret certManager createOnUpgrade"
   "serviceAccount" $account -}}

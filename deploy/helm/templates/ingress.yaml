@@ -1,5 +1,8 @@
 {{- with .Values.ingress }}
 {{- if .host }}
+{{- if not (or $.Values.users .authenticates) }}
+{{- fail "the Ingress would let anyone read and write samples. Set users=true, or ingress.authenticates=true if the Ingress checks credentials" }}
+{{- end }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 {{ include "narthex.metadata" (dict "root" $ "name" "narthex" "annotations" .annotations) }}

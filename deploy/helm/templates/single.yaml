@@ -15,8 +15,9 @@
 {{- end }}
 {{- if $isEqual }}
 {{- $flags = append $flags (print "--cluster.control-plane=" (include "narthex.controlPlane" .)) }}
-{{- else if $hasBucket }}
-{{- $flags = append $flags "--objstore.compact" }}
+{{- else }}
+{{- $flags = append $flags "--web.enable-remote-write-receiver" }}
+{{- if $hasBucket }}{{ $flags = append $flags "--objstore.compact" }}{{ end }}
 {{- end }}
 {{- $template := include "narthex.pod" (dict "root" . "role" "all" "pod" "narthex.node" "flags" $flags) }}
 {{- $annotations := and $isEqual (dict "narthex/pod-template" (include "narthex.templateHash" $template)) }}

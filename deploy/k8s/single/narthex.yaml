@@ -18,6 +18,7 @@ spec:
         - --storage.path=/data
         - --storage.tsdb.retention.time=15d
         - --storage.tsdb.retention.size=40GB # below the size of the volume
+        - --web.enable-remote-write-receiver
         # - --web.enable-block-upload # for `narthex tool import` and `restore`
         ports: [{name: http-metrics, containerPort: 9090}]
         readinessProbe:

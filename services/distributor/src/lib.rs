@@ -5,6 +5,7 @@
 //! timestamp gets a second value, a fixed order decides which one is kept.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
+mod closed_receiver;
 mod connections;
 mod content;
 mod import_route;
@@ -16,6 +17,7 @@ mod urgency;
 mod worker;
 mod write;
 
+pub use closed_receiver::only_with_credentials;
 pub use otlp::Deltas;
 pub use otlp_route::{OtlpOptions, otlp_over_grpc, with_otlp_responses};
 pub use pairs::PairsLeader;

@@ -36,7 +36,7 @@ pub(crate) use kubernetes_flags::KubernetesFlags;
 pub(crate) use log_flags::{LogFlags, LogFormat, LogLevel};
 pub(crate) use memory_flags::{MemoryFlags, SeriesFlags};
 pub(crate) use node_flags::{ClusterFlags, NodeFlags, node_id};
-pub(crate) use query_flags::{ApiFlags, CONCURRENT_RULES, QueryFlags, features_without_effect};
+pub(crate) use query_flags::{ApiFlags, CONCURRENT_RULES, QueryFlags, RECEIVER, features_without_effect};
 pub(crate) use remote_write_flags::RemoteWriteFlags;
 pub(crate) use rule_flags::{RULES_API_FLAG, RuleFlags};
 #[cfg(test)]

@@ -98,6 +98,7 @@ pub(crate) struct HttpListeners {
     access: Access,
     connections_max: usize,
     profiles: Option<Router>,
+    is_trusted: Box<dyn Fn(&str) -> bool + Send + Sync>,
 }
 
 impl HttpListeners {
@@ -118,7 +119,7 @@ pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, process: &Pro
     let probes = Probes { paths: prefix.probe_paths(), are_public: flags.public_probes };
     let web = open_web(flags)?;
     let users = web.clone();
-    access.warn_of_open_routes(&process.health, move || users.as_deref().is_some_and(Web::has_users));
+    access.warn_of_exposed_sources(&process.health, move || users.as_deref().is_some_and(Web::has_users));
     let metrics = ListenerMetrics::register(process);
     let mut listeners = Vec::new();
     for address in &flags.listen_addresses {
@@ -136,6 +137,7 @@ pub(crate) async fn listen_http(flags: &WebFlags, access: &Access, process: &Pro
         prefix,
         access: access.clone(),
         connections_max: limits.connections_max,
+        is_trusted: Box::new(flags.trusted_origins()?),
         profiles: flags.enable_pprof.then(|| profiling::routes(&process.memory)),
     })
 }
@@ -173,7 +175,7 @@ pub(crate) fn listener_limits(flags: &WebFlags, process: &Process) -> server::Li
     server::Limits { connections_max, read_timeout: flags.read_timeout, ..server::Limits::default() }
 }
 
-fn open_web(flags: &WebFlags) -> anyhow::Result<Option<Arc<Web>>> {
+pub(crate) fn open_web(flags: &WebFlags) -> anyhow::Result<Option<Arc<Web>>> {
     let file = flags.web_config_file.as_ref().filter(|file| !file.as_os_str().is_empty());
     Ok(file.map(|file| Web::open(file)).transpose().context("use --web.config.file")?.map(Arc::new))
 }
@@ -217,6 +219,7 @@ impl RunningProcess {
             None => router,
         };
         log_routes(&router);
+        let router = server::reject_foreign_pages(router, tenant_access::only_reads, http.is_trusted);
         for listener in http.listeners {
             let guarded = http.access.guard(router.clone(), web_ui::is_page, http.connections_max);
             self.serve(listener, distributor::with_otlp_responses(http.prefix.clone().in_front_of(guarded)));

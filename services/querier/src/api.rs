@@ -43,7 +43,7 @@ mod targets;
 mod tenant_status;
 mod usage;
 
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ::limits::{Budget, MemoryPurpose};
@@ -65,7 +65,7 @@ use tenant_access::Caller;
 use tenants::FairSemaphore;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use tracing::{error, warn};
+use tracing::error;
 
 use crate::metrics::HttpMetrics;
 use crate::{
@@ -81,9 +81,6 @@ pub use queries::QueryListsService;
 pub use read::RemoteReadLimits;
 use response::{ApiResponse, ApiResult, ContentEncoding};
 pub use status::process_routes;
-
-const LABEL_PROXY_WARNING: &str = "a proxy has forwarded a request to this path; if it is prom-label-proxy, the answer \
-    shows the series of all teams until you set --web.behind-label-proxy";
 
 /// Settings of the API.
 #[derive(Clone)]
@@ -114,8 +111,6 @@ pub struct ApiOptions {
     pub cors_origin: Regexp,
     /// Whether `/-/reload` and `/-/quit` are allowed (`--web.enable-lifecycle`).
     pub lifecycle_enabled: bool,
-    /// Whether no route of Narthex lies below one of Prometheus (`--web.behind-label-proxy`).
-    pub is_behind_label_proxy: bool,
     /// The admin API; `None` without `--web.enable-admin-api`.
     pub administration: Option<Arc<dyn Administration>>,
     /// What queries read beside the store of the evaluator.
@@ -149,7 +144,6 @@ impl Default for ApiOptions {
             parse: ParseOptions::default(),
             cors_origin: Regexp::matcher(".*").expect("a pattern"),
             lifecycle_enabled: false,
-            is_behind_label_proxy: false,
             administration: None,
             external: Arc::default(),
             remote_read: RemoteReadLimits::default(),
@@ -295,7 +289,6 @@ impl Api {
             .merge(self.status_routes())
             .merge(self.admin_routes())
             .merge(self.missing_routes())
-            .merge(self.earlier_routes())
             .fallback(any({
                 let api = self.clone();
                 move |request: Request| async move { api.no_such_route(&request) }
@@ -364,26 +357,6 @@ impl Api {
             .route("/api/v1/status/walreplay", early(sync_endpoint!(|api, _form| status::wal_replay(api))))
             .route("/api/v1/notifications", early(process_endpoint!(status::notifications)))
             .route("/api/v1/features", self.get(sync_endpoint!(|api, _form| features::features(api))))
-    }
-
-    /// The paths that previews and episodes had up to version 0.5. prom-label-proxy passes on each GET below
-    /// `/api/v1/rules` and `/api/v1/alerts` without its matcher.
-    fn earlier_routes(self: &Arc<Api>) -> Router {
-        if self.options.is_behind_label_proxy {
-            return Router::new();
-        }
-        let warning = Arc::new(Once::new());
-        let warn_of_proxy = move |request: Request| {
-            if request.method() == Method::GET && request.headers().contains_key("x-forwarded-for") {
-                let path = request.uri().path();
-                warning.call_once(|| warn!(path, "{LABEL_PROXY_WARNING}"));
-            }
-            std::future::ready(request)
-        };
-        Router::new()
-            .route("/api/v1/rules/preview", self.route(GET_POST, Middleware::All, query_endpoint!(preview::preview)))
-            .route("/api/v1/alerts/episodes", self.get(lookup_endpoint!(episodes::episodes)))
-            .route_layer(axum::middleware::map_request(warn_of_proxy))
     }
 
     fn missing_routes(self: &Arc<Api>) -> Router {

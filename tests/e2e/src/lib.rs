@@ -12,4 +12,4 @@ pub mod released;
 pub mod watchdog;
 
 pub use harness::peer;
-pub use rig::{api, cluster, fake_server, features, histogram, process, wait, write};
+pub use rig::{api, cluster, fake_server, features, histogram, operator, process, wait, write};

@@ -22,6 +22,8 @@ pub struct Setup {
     folder: PathBuf,
     /// Whether it is `narthex all` and not a Prometheus.
     is_narthex: bool,
+    /// Whether the server accepts samples without credentials.
+    pub has_receiver: bool,
     port: u16,
     /// Additional flags.
     pub flags: Vec<String>,
@@ -68,6 +70,7 @@ impl Setup {
         let folder = folder.to_path_buf();
         let config = "global: {}\n".to_string();
         Ok(Setup {
+            has_receiver: true,
             binary,
             folder,
             is_narthex,
@@ -133,7 +136,7 @@ impl Setup {
     }
 
     pub fn client(&self) -> Client {
-        Client::new(&self.address(), REQUEST_TIMEOUT)
+        Client::new(&self.address(), REQUEST_TIMEOUT).with_default_token(crate::operator::token_for(&self.flags))
     }
 
     pub fn write_config(&self) -> Result<()> {
@@ -163,8 +166,11 @@ impl Setup {
             vec!["all".to_owned(), format!("--storage.path={data}")]
         } else {
             let path = format!("--storage.tsdb.path={data}");
-            vec![path, "--web.enable-remote-write-receiver".to_owned(), "--storage.tsdb.retention.time=100y".to_owned()]
+            vec![path, "--storage.tsdb.retention.time=100y".to_owned()]
         };
+        if self.has_receiver {
+            arguments.push("--web.enable-remote-write-receiver".to_owned());
+        }
         arguments.push(format!("--config.file={}", self.config_file().display()));
         arguments.push(format!("--web.listen-address={}", self.address()));
         arguments.extend(self.flags.iter().cloned());

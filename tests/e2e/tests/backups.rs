@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use e2e::narthex::{Server, Setup, binary};
+use e2e::operator::ENTRY as OPERATOR;
 use e2e::write::{self, Series};
 use e2e::{api, process};
 use harness::{Client, now_ms};
@@ -186,29 +187,31 @@ fn tenants_are_saved_and_restored_apart_and_bad_input_names_its_cause() -> Resul
     }
     let file = folder.join("tenants.yml");
     let tenants = format!("tenants:\n  main:\n  a:\n    tokens:\n{entries}");
-    std::fs::write(&file, format!("enabled: true\ntrust_header: true\ndefault_tenant: main\n{tenants}"))?;
+    std::fs::write(&file, format!("enabled: true\ntrust_header: true\ndefault_tenant: main\n{OPERATOR}\n{tenants}"))?;
     let start = |name| setup(folder, name)?.with_flag(&format!("--tenants.file={}", file.display())).start();
     let client = |server: &Server, tenant| server.setup.client().with_header("X-Scope-OrgID", tenant);
     let source = start("source")?;
     let from = url(&source);
     push(&mut client(&source, "main"), "early", 1.0)?;
     push(&mut client(&source, "a"), "early", 10.0)?;
-    tool(folder, &format!("backup {from} all"), 0, "anonymous: copied")?;
+    std::fs::write(folder.join("operator"), e2e::operator::TOKEN)?;
+    tool(folder, &format!("backup {from} all"), 1, "pass an operator's token or password")?;
+    tool(folder, &format!("backup {from} --token-file=operator all"), 0, "anonymous: copied")?;
     let printed = tool(folder, &format!("backup {from} --token-file=saver own"), 0, "a: copied")?;
     ensure!(printed.lines().count() == 1, "{printed}");
 
     let target = start("target")?;
     tool(folder, &format!("restore {} --tenant=a all", url(&target)), 0, "a: restored 1 blocks")?;
     check(&mut client(&target, "main"), 0.0)?;
-    tool(folder, &format!("restore {} all", url(&target)), 0, "a: restored 0 blocks")?;
+    tool(folder, &format!("restore {} --token-file=operator all", url(&target)), 0, "a: restored 0 blocks")?;
     check(&mut client(&target, "main"), 1.0)?;
     check(&mut client(&target, "a"), 10.0)?;
     ensure!(client(&target, "a").get("/api/v1/status/tenants/unlisted")?.status == 403);
     target.stop()?;
     let fewer = folder.join("fewer.yml");
-    std::fs::write(&fewer, "enabled: true\ntrust_header: true\n")?;
+    std::fs::write(&fewer, format!("enabled: true\n{OPERATOR}"))?;
     let target = setup(folder, "target")?.with_flag(&format!("--tenants.file={}", fewer.display())).start()?;
-    tool(folder, &format!("backup {} fewer", url(&target)), 0, "the tenant \"a\" are not saved")?;
+    tool(folder, &format!("backup {} --token-file=operator fewer", url(&target)), 0, "the tenant \"a\" are not saved")?;
 
     let mut plain = setup(folder, "plain")?.start()?;
     let to = url(&plain);

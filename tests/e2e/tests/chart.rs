@@ -224,6 +224,7 @@ fn wrong_values_are_rejected() -> Result<()> {
         (json!({"storage": "much"}), "storage must be a size"),
         (json!({"blockFormat": "csv"}), "blockFormat"),
         (json!({"updateStrategy": "Recreate"}), "updateStrategy"),
+        (json!({"ingress": {"host": "a"}}), "Set users=true, or ingress.authenticates=true"),
         (json!({"replicas": {"all": 2}}), "replicas/all"),
         (json!({"replicas": {"all": 3}, "bucket": read("deploy/k8s/cluster/bucket.yml")?}), "three pods need a bucket"),
         (json!({"bucket": BUCKET, "bucketSecret": "a"}), "either bucket or bucketSecret"),
@@ -270,7 +271,7 @@ fn values_become_flags_that_their_roles_accept() -> Result<()> {
     let mut values = json!({
         "bucketSecret": "own", "retention": {"time": "90d", "size": "7GB"}, "blockFormat": "parquet", "blockUpload": true,
         "monitors": true, "monitorFileNamespaces": ["a"], "monitorSelector": "team=shop", "otlp": {"enabled": true},
-        "tenants": {"enabled": true}, "ingress": {"host": "a.example", "tlsSecret": "a"}, "storeCacheSize": "60GiB",
+        "tenants": {"enabled": true}, "ingress": {"authenticates": true, "host": "a.example", "tlsSecret": "a"}, "storeCacheSize": "60GiB",
         "backup": {"schedule": "@daily", "volumeClaim": "a"}, "extraArgs": {"querier": ["--query.timeout=1m"]},
     });
     let single = chart.render(&values)?;
@@ -740,7 +741,7 @@ fn the_ingress_sends_writes_to_distributors_if_there_are_any() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     for (cluster, count, service) in [(true, 2, "distributor"), (true, 0, "narthex"), (false, 2, "narthex")] {
         let objects =
-            chart.render(&json!({"cluster": cluster, "replicas": {"distributor": count}, "ingress": {"host": "a"}}))?;
+            chart.render(&json!({"cluster": cluster, "replicas": {"distributor": count}, "ingress": {"host": "a", "authenticates": true}}))?;
         let first = &objects["Ingress/narthex"]["spec"]["rules"][0]["http"]["paths"][0];
         assert!("/api/v1/write".starts_with(text_of(&first["path"])));
         assert_eq!(first["backend"]["service"]["name"], service);

@@ -10,6 +10,7 @@ use anyhow::{Result, ensure};
 use e2e::cluster::Cluster;
 use e2e::fake_server::{self, Page};
 use e2e::narthex::Setup;
+use e2e::operator::ENTRY as OPERATOR;
 use e2e::wait;
 use e2e::write::{self, Series};
 use harness::{Client, Response, now_ms, percent};
@@ -74,7 +75,7 @@ impl Surroundings {
 
     fn grant(&self, sources: &str) -> Result<()> {
         let text = format!(
-            "enabled: true\ntrust_header: true\ndefault_tenant: main\ntenants:\n  amber:\n  \
+            "enabled: true\ntrust_header: true\n{OPERATOR}\ndefault_tenant: main\ntenants:\n  amber:\n  \
              secret: {{external_labels: {{env: secret}}}}\n  platform:\n    rule_files: [platform.rules]\n    \
              external_labels: {{team: sre}}\n    allowed_source_tenants: [{sources}]\n"
         );
@@ -133,7 +134,7 @@ fn check_federation(surroundings: &Surroundings, writer: &str, address: &str) ->
 
     wait::until_ok("the API", TIMEOUT, || store("platform")?.success("store"))?;
     ensure!(store("secret")?.status == 400);
-    ensure!(shown("/config/v1/rules/n/one", "source_tenants")?.starts_with("align_evaluation_time_on_interval: true"));
+    ensure!(shown("/config/v1/rules/n/one", "source_tenants")?.contains("\nalign_evaluation_time_on_interval: true"));
     ensure!(!shown("/api/v1/query?query=copied", r#""__tenant_id__":"amber""#)?.contains("main"));
     shown("/api/v1/query?query=remainder", r#","0"]"#)?;
     until_shown(address, "amber", "/api/v1/label/__name__/values", r#"["m"]"#)?;
@@ -195,7 +196,10 @@ fn federated_groups_of_a_cluster_read_exactly_their_granted_sources() -> Result<
 fn the_example_of_the_guide_records_and_alerts_across_tenants() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("tenants.yml");
-    std::fs::write(&file, format!("trust_header: true\n{}", code_after(GUIDE, "## Alert across tenants", "yaml")?))?;
+    std::fs::write(
+        &file,
+        format!("trust_header: true\n{OPERATOR}\n{}", code_after(GUIDE, "## Alert across tenants", "yaml")?),
+    )?;
     std::fs::write(folder.path().join("platform.rules.yml"), code_after(GUIDE, "List the sources", "yaml")?)?;
     let setup = Setup::narthex(&folder.path().join("narthex"))?.with_config("global: {evaluation_interval: 250ms}");
     let server = setup.with_flag(&format!("--tenants.file={}", file.display())).start()?;

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
+use e2e::operator::ENTRY as OPERATOR;
 use e2e::process::{self, Process};
 use e2e::write::{self, Series};
 use e2e::{api, wait};
@@ -17,7 +18,9 @@ fn set_tenants(folder: &Path, tenants: &str) -> Result<String> {
     let file = folder.join("tenants.yml");
     std::fs::write(
         &file,
-        format!("enabled: true\ntrust_header: true\ndefaults: {{max_series: 6400}}\ntenants: {{{tenants}}}"),
+        format!(
+            "enabled: true\ntrust_header: true\n{OPERATOR}\ndefaults: {{max_series: 6400}}\ntenants: {{{tenants}}}"
+        ),
     )?;
     Ok(format!("--tenants.file={}", file.display()))
 }

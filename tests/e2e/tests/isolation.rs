@@ -4,6 +4,7 @@
 //! routes, and `routes.rs` must have requests for each. `walk.rs` sends them, and searches every response.
 
 mod messages;
+mod permissions;
 pub(crate) mod routes;
 mod store_api;
 mod surroundings;
@@ -73,7 +74,8 @@ fn one_process_keeps_tenants_apart_on_every_route() -> Result<()> {
 fn a_cluster_keeps_tenants_apart_on_every_route_of_every_role() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let tenants = Tenant::three("anonymous", [Login::BearerAndHeader, Login::Header, Login::Password]);
-    let surroundings = Surroundings::start(folder.path(), &tenants, "trust_header: true\n")?;
+    let surroundings =
+        Surroundings::start(folder.path(), &tenants, &format!("trust_header: true\n{}\n", e2e::operator::ENTRY))?;
     let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     let store_api = free_address()?;
     for role in ["distributor", "scraper", "store", "compactor"] {
@@ -96,7 +98,7 @@ fn a_cluster_keeps_tenants_apart_on_every_route_of_every_role() -> Result<()> {
 
     let node = |name: &String| Node::from_log(name, cluster.http(name), &cluster.log(name));
     let nodes = cluster.names().iter().map(node).collect::<Result<_>>()?;
-    let mut walk = Walk::new(tenants, Vec::new(), nodes, store_api, cluster.bucket());
+    let mut walk = Walk::new(tenants, vec![tenant::bearer(e2e::operator::TOKEN)], nodes, store_api, cluster.bucket());
     walk.check_heads()?;
     surroundings.check_what_was_sent(&walk)?;
 

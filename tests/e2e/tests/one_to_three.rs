@@ -59,7 +59,10 @@ impl Site {
     fn launch_alone(&mut self, binary: &Path) -> Result<()> {
         let node = self.cluster.node(OLD);
         let mut command = process::command(binary);
-        command.arg("all").args(&self.flags).arg(format!("--web.listen-address={}", node.http));
+        command
+            .args(["all", "--web.enable-remote-write-receiver"])
+            .args(&self.flags)
+            .arg(format!("--web.listen-address={}", node.http));
         command.arg(format!("--storage.path={}", node.data.display()));
         command.arg(format!("--config.file={}", node.config_file.display()));
         self.cluster.launch_command(OLD, command)
@@ -463,7 +466,7 @@ fn a_backlog_another_bucket_or_an_old_copy_rejects_the_takeover_and_a_backup_con
 }
 
 #[test]
-fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version_has_run() -> Result<()> {
+fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_the_single_process_has_run_again() -> Result<()> {
     let Some(released) = released::newest() else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut site = Site::new(folder.path(), &[])?;
@@ -497,9 +500,12 @@ fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version
     ensure!(hole <= started, "the hole ends {} ms after the start of the process", hole - started);
 
     site.cluster.stop(OLD)?;
-    site.start_alone(&earlier)?;
+    let (node, aside) = (site.cluster.data(OLD).join("node"), folder.path().join("aside"));
+    std::fs::rename(&node, &aside)?;
+    site.start_alone(&binary()?)?;
     site.cluster.write(OLD, &sample("second"))?;
     site.cluster.stop(OLD)?;
+    std::fs::rename(aside, node)?;
     site.cluster.start(OLD)?;
     let page = site.cluster.until_says(OLD, "NarthexTakeover")?;
     ensure!(page.contains("Keep its directories"), "{page}");

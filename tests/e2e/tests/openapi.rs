@@ -17,9 +17,6 @@ const FORM: &str = "application/x-www-form-urlencoded";
 /// The guard in front of the routers serves these.
 const NOT_LOGGED: [&str; 2] = ["/api/v1/push", "/api/v1/status/tenants"];
 
-/// Earlier paths of `/api/v1/preview` and `/api/v1/episodes`. `--web.behind-label-proxy` closes them.
-const EARLIER: [&str; 2] = ["/api/v1/rules/preview", "/api/v1/alerts/episodes"];
-
 /// prom-label-proxy passes on every path below these.
 const PROXIED: &str = "/federate /api/v1/query /api/v1/query_range /api/v1/query_exemplars /api/v1/series /api/v1/labels \
     /api/v1/rules /api/v1/alerts /api/v1/label";
@@ -58,9 +55,7 @@ fn the_description_has_every_route_and_fits_the_answers() -> Result<()> {
     let served = lists.flat_map(|(_, list)| list.trim_matches('"').split_whitespace()).chain(NOT_LOGGED);
     // The description explains Mimir's prefix once, and the search API only rejects requests.
     let is_api = |path: &&str| !PAGE.contains(path) && !path.starts_with("/prometheus/") && !path.contains("/search/");
-    let served = BTreeSet::from_iter(
-        served.filter(is_api).filter(|path| !EARLIER.contains(path)).map(|path| path.replace('*', "")),
-    );
+    let served = BTreeSet::from_iter(served.filter(is_api).map(|path| path.replace('*', "")));
     let is_proxied = |path: &&String| PROXIED.split_whitespace().any(|parent| path.starts_with(&format!("{parent}/")));
     let below = Vec::from_iter(served.iter().filter(is_proxied));
     ensure!(below == ["/api/v1/label/{name}/values"], "a label proxy does not filter all of {below:?}");

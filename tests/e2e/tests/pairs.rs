@@ -252,7 +252,8 @@ fn tenants_have_their_own_pairs_whose_owners_survive_a_restart() -> Result<()> {
     let file = "enabled: true\ntrust_header: true\n\
         defaults: {ha_pairs: {enabled: true, cluster_label: site, replica_label: server, failover_timeout: 2s}}\n\
         tenants: {x: {}, y: {}, plain: {ha_pairs: {enabled: false}}}\n";
-    let setup = Setup::narthex(&folder.path().join("narthex"))?.with_flag(&tenants_flag(folder.path(), file)?);
+    let setup = Setup::narthex(&folder.path().join("narthex"))?
+        .with_flag(&tenants_flag(folder.path(), &format!("{file}{}", e2e::operator::ENTRY))?);
     let server = &mut setup.with_flag("--enable-feature=created-timestamp-zero-ingestion").start()?;
     let t = now_ms() - 60_000;
     // The replicas disagree about the start time, as collectors do that take it from their first scrape.

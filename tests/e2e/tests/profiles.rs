@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result, ensure};
 use e2e::api;
 use e2e::narthex::Setup;
+use e2e::operator::ENTRY as OPERATOR;
 use e2e::watchdog::Watchdog;
 use e2e::write::{self, Series};
 use harness::now_ms;
@@ -67,7 +68,7 @@ fn profiles_need_the_flag_and_an_operator() -> Result<()> {
     server.stop()?;
 
     let tenants = folder.path().join("tenants.yml");
-    std::fs::write(&tenants, "enabled: true\ntrust_header: true\ntenants: {a: {}}")?;
+    std::fs::write(&tenants, format!("enabled: true\ntrust_header: true\n{OPERATOR}\ntenants: {{a: }}"))?;
     let setup = setup.with_flag("--web.enable-pprof").with_flag(&format!("--tenants.file={}", tenants.display()));
     let mut server = setup.start()?;
     for path in ["/debug/pprof/heap", "/debug/pprof/profile?seconds=1"] {

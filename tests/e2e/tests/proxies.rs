@@ -10,6 +10,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use e2e::cluster::PATIENCE;
 use e2e::fake_server::{self, Page};
 use e2e::narthex::Setup;
+use e2e::operator::ENTRY as OPERATOR;
 use e2e::process::{self, Process};
 use e2e::wait;
 use e2e::write::{self, Series};
@@ -73,7 +74,7 @@ fn behind_prom_label_proxy_a_team_sees_only_its_own_series() -> Result<()> {
     let rules = folder.path().join("rules.yml");
     fs::write(&rules, "groups: [{name: g, interval: 1s, rules: [{alert: Big, expr: revenue > 0}]}]")?;
     let setup = Setup::narthex(folder.path())?.with_config(&format!("rule_files: [{rules:?}]"));
-    let mut server = setup.with_flag("--web.behind-label-proxy").start()?;
+    let mut server = setup.start()?;
     let series =
         ["shop", "theirs"].map(|name| Series::new("revenue", &[("namespace", name)]).with_sample(now_ms(), 1.0));
     write::push(&mut server.client, &series)?;
@@ -139,7 +140,9 @@ fn each_request_that_changes_something_is_logged_once_with_its_caller() -> Resul
     let hash = harness::hex(&<sha2::Sha256 as sha2::Digest>::digest("secret"));
     fs::write(
         &tenants,
-        format!("{{enabled: true, tenants: {{a: {{tokens: [{{name: ci, sha256: '{hash}', rights: [admin]}}]}}}}}}"),
+        format!(
+            "{{enabled: true, {OPERATOR}, tenants: {{a: {{tokens: [{{name: ci, sha256: '{hash}', rights: [admin]}}]}}}}}}"
+        ),
     )?;
     let setup = Setup::narthex(folder.path())?.with_flag(&format!("--tenants.file={}", tenants.display()));
     let mut server = setup.with_flag("--web.enable-admin-api").with_flag("--web.enable-lifecycle").start()?;
@@ -159,7 +162,7 @@ fn each_request_that_changes_something_is_logged_once_with_its_caller() -> Resul
         ["delete_series", "=doomed", "status=204 tenant=a caller=\"token ci\""],
         ["POST", "rules/space", "status=403 tenant=a"],
         ["POST", "upload/block", "status=403"],
-        ["POST /-/reload", "status=200 tenant=anonymous caller=operator", "client=127."],
+        ["POST /-/reload", "status=200 tenant=anonymous caller=\"token operator\"", "client=127."],
         ["POST /-/quit", "status=200", "client=127."],
     ];
     let has_all = |(line, parts): (&&str, [&str; 3])| parts.iter().all(|part| line.contains(part));
@@ -168,25 +171,13 @@ fn each_request_that_changes_something_is_logged_once_with_its_caller() -> Resul
 }
 
 #[test]
-fn flags_close_the_paths_that_a_label_proxy_passes_on_and_the_writes_of_foreign_pages() -> Result<()> {
-    for is_guarded in [false, true] {
+fn only_pages_of_named_origins_write_samples() -> Result<()> {
+    for (pattern, may_write) in [(".*", false), ("https://other", false), ("https://grafana", true)] {
         let folder = tempfile::tempdir()?;
-        let mut setup = Setup::narthex(folder.path())?;
-        if is_guarded {
-            setup = setup.with_flag("--web.behind-label-proxy").with_flag("--web.cors.origin=https://grafana");
-        }
-        let mut server = setup.start()?;
-        for _ in 0..2 {
-            let forwarded = [("X-Forwarded-For", "127.0.0.2")];
-            let status = server.client.request("GET", "/api/v1/alerts/episodes", &forwarded, b"")?.status;
-            ensure!(status == if is_guarded { 404 } else { 200 }, "{status}");
-        }
-        let warnings = server.process.log().matches("until you set --web.behind-label-proxy").count();
-        ensure!(warnings == usize::from(!is_guarded), "{warnings} warnings");
-        for (origin, is_rejected) in [("https://grafana", false), ("https://other", is_guarded)] {
-            let status = server.client.request("POST", "/api/v1/write", &[("Origin", origin)], b"")?.status;
-            ensure!((status == 403) == is_rejected, "{origin}: {status}");
-        }
+        let mut server = Setup::narthex(folder.path())?.with_flag(&format!("--web.cors.origin={pattern}")).start()?;
+        let page = [("Origin", "https://grafana")];
+        let status = server.client.request("POST", "/api/v1/import/prometheus", &page, b"up 1\n")?.status;
+        ensure!(status == if may_write { 204 } else { 403 }, "{pattern}: {status}");
         server.stop()?;
     }
     Ok(())

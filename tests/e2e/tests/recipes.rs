@@ -86,7 +86,8 @@ impl Site {
     }
 
     fn write_tenants(&self, defaults: &str) -> Result<()> {
-        let tenants = if self.tenant.is_some() { TENANTS_ON } else { "" };
+        let tenants =
+            if self.tenant.is_some() { format!("{}\n{TENANTS_ON}", e2e::operator::ENTRY) } else { String::new() };
         Ok(fs::write(self.tool.path("tenants.yml"), format!("{tenants}{defaults}"))?)
     }
 
@@ -110,7 +111,8 @@ impl Site {
     }
 
     fn client_of(&self, tenant: Option<&str>) -> Client {
-        let client = Client::new(&self.address, REQUEST_TIMEOUT);
+        let client =
+            Client::new(&self.address, REQUEST_TIMEOUT).with_default_token(self.tenant.and(Some(e2e::operator::TOKEN)));
         tenant.into_iter().fold(client, |client, tenant| client.with_header("X-Scope-OrgID", tenant))
     }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::narthex::{Setup, binary};
+use e2e::operator::ENTRY as OPERATOR;
 use e2e::write::{self, Series};
 use e2e::{process, wait};
 use harness::{Client, now_ms};
@@ -101,8 +102,8 @@ fn tokens_work_beside_passwords_and_the_directory_remembers_that_tenants_are_on(
 fn a_cluster_switches_tenants_on_when_a_file_asks_and_names_nodes_with_another_file() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let [common, own] = ["common.yml", "own.yml"].map(|name| folder.path().join(name));
-    let enabled = "enabled: true\ntrust_header: true\ntenants: {team: }\n";
-    std::fs::write(&common, enabled)?;
+    let enabled = format!("enabled: true\ntrust_header: true\n{OPERATOR}\ntenants: {{team: }}\n");
+    std::fs::write(&common, &enabled)?;
     std::fs::write(&own, format!("{enabled}require_tenant: true\n"))?;
     let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     for (name, file) in [("ruler-1", &common), ("ingester-1", &common), ("querier-1", &own)] {
@@ -117,8 +118,10 @@ fn a_cluster_switches_tenants_on_when_a_file_asks_and_names_nodes_with_another_f
     })?;
     expect(&mut querier, "GET /api/v1/query?query=pushed", &[TEAM], 200, "\"7\"")?;
 
-    cluster.until_says(&without_file, "not ready")?;
-    cluster.until_says(&without_file, "no --tenants.file")?;
+    wait::until_ok("the node without the file rejects writes", PATIENCE, || {
+        expect(&mut distributor, "POST /api/v1/write", &[], 503, "no --tenants.file")
+    })?;
+    expect(&mut distributor, "GET /-/ready", &[], 503, "")?;
     ensure!(push_as_team(&mut distributor)? == 503);
     cluster.until_says("ruler-1", "The active tenants file at querier-1 differs")?;
     std::fs::write(&own, format!("{enabled}require_tenant: false\n"))?;

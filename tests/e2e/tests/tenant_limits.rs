@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::narthex::{Setup, binary};
+use e2e::operator::ENTRY as OPERATOR;
 use e2e::write::Series;
 use e2e::{process, wait, write};
 use harness::{Client, now_ms};
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 /// Writes the file, and returns its flag. `a` may have this many series, and `slow` a sample a second.
 fn tenants_file(folder: &Path, max_series: u32) -> Result<String> {
     let path = folder.join("tenants.yml");
-    let on = "enabled: true\ntrust_header: true";
+    let on = format!("enabled: true\ntrust_header: true\n{OPERATOR}");
     let tenants = format!("{{a: {{max_series: {max_series}}}, b: {{}}, slow: {{max_samples_per_second: 1}}}}");
     std::fs::write(&path, format!("{on}\ntenants: {tenants}\n"))?;
     Ok(format!("--tenants.file={}", path.display()))

@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::narthex::Setup;
+use e2e::operator::ENTRY as OPERATOR;
 use e2e::wait;
 use e2e::write::{Series, compress, encode};
 use harness::{Client, percent};
@@ -36,7 +37,7 @@ fn tenants_read_their_own_series_in_a_cluster_and_several_together() -> Result<(
     let teams: Vec<_> = (0..TEAMS).map(|n| format!("t{n}")).collect();
     let listed: String = teams.iter().map(|team| format!("  {team}: {{}}\n")).collect();
     let tenants = "  a: {}\n  b: {}\n  small: {max_samples_per_query: 50}\n";
-    std::fs::write(&file, format!("enabled: true\ntrust_header: true\ntenants:\n{tenants}{listed}"))?;
+    std::fs::write(&file, format!("enabled: true\ntrust_header: true\n{OPERATOR}\ntenants:\n{tenants}{listed}"))?;
     let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("store", "z1")?;
     cluster.names().iter().for_each(|node| cluster.flag(node, format!("--tenants.file={}", file.display())));
@@ -103,18 +104,16 @@ fn a_gateways_operator_reads_all_tenants_of_a_cluster_and_deletes_the_rules_of_a
     let file = folder.path().join("tenants.yml");
     let replace_file = |keys: &str| {
         let new = folder.path().join("tenants.new");
-        std::fs::write(&new, format!("enabled: true\ntrust_header: true\n{keys}\n"))?;
+        std::fs::write(&new, format!("enabled: true\ntrust_header: true\n{OPERATOR}\n{keys}\n"))?;
         std::fs::rename(new, &file)
     };
-    // The harness reads the status without a header while it starts the cluster.
-    replace_file("tenants: {a: {}, b: {}}")?;
+    replace_file("operator_name: ops\ntenants: {a: {}, b: {}}")?;
     let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("store", "z1")?;
     cluster.names().iter().for_each(|node| cluster.flag(node, format!("--tenants.file={}", file.display())));
     cluster.flag("ruler-1", "--web.enable-rules-api".to_owned());
     cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));
     cluster.start_all()?;
-    replace_file("operator_name: ops\ntenants: {a: {}, b: {}}")?;
     let client = &mut Client::new(cluster.http("querier-1"), PATIENCE);
     let ruler = &mut Client::new(cluster.http("ruler-1"), PATIENCE);
     for (tenant, count) in [("anonymous", 1), ("a", 3), ("b", 5)] {

@@ -26,7 +26,7 @@ fn import(from: &Path, data: &Path, tenant: &str) -> Result<Option<String>> {
 }
 
 fn start(setup: &Setup, file: &Path, text: &str) -> Result<Server> {
-    std::fs::write(file, text)?;
+    std::fs::write(file, format!("{}\n{text}", e2e::operator::ENTRY))?;
     setup
         .clone()
         .with_flag(&format!("--tenants.file={}", file.display()))

@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 use e2e::cluster::Cluster;
 use e2e::fake_server::{self, Page};
 use e2e::narthex::Setup;
+use e2e::operator::ENTRY as OPERATOR;
 use e2e::wait;
 use harness::{Client, Response};
 use serde_json::Value;
@@ -77,7 +78,7 @@ impl Surroundings {
         let b = jobs_of_b
             .map(|jobs| format!("  b: {{scrape_jobs: {jobs}, rule_files: [b.rules], alertmanagers: {own}}}\n"));
         let text = format!(
-            "enabled: true\ntrust_header: true\ntenants:\n  \
+            "enabled: true\ntrust_header: true\n{OPERATOR}\ntenants:\n  \
              a: {{scrape_jobs: {jobs_of_a}, rule_files: [a.rules], max_rule_groups: 1}}\n{}",
             b.unwrap_or_default()
         );

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
+use e2e::operator::ENTRY as OPERATOR;
 use e2e::write::{self, Series};
 use e2e::{api, features, wait};
 use harness::{Client, now_ms};
@@ -53,7 +54,7 @@ fn writes_of_several_tenants_share_a_call() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = two_groups(folder.path())?;
     let file = folder.path().join("tenants.yml");
-    std::fs::write(&file, "{enabled: true, trust_header: true, tenants: {a: {}, b: {}}}")?;
+    std::fs::write(&file, format!("{{enabled: true, trust_header: true, {OPERATOR}, tenants: {{a: , b: }}}}"))?;
     cluster.flags.push(format!("--tenants.file={}", file.display()));
     let querier = cluster.add("querier", "z1")?;
     cluster.start_all()?;

@@ -217,6 +217,14 @@ fn series_that_a_released_version_deleted_stay_deleted() -> Result<()> {
     Ok(())
 }
 
+fn until_default_features(cluster: &Cluster, name: &str) -> Result<()> {
+    wait::until_ok("the default features are enabled", PATIENCE, || {
+        let status = cluster.data_of(name, "/api/v1/status/cluster")?;
+        ensure!(features::are_defaults(&status), "{status}");
+        Ok(())
+    })
+}
+
 fn check_cluster_directories(released: &Released) -> Result<()> {
     const GROUP: &str = "/config/v1/rules/shop/kept";
     let folder = tempfile::tempdir()?;
@@ -247,8 +255,7 @@ fn check_cluster_directories(released: &Released) -> Result<()> {
     cluster.start_all_unsettled()?;
     cluster.write("querier-1", &orders("after"))?;
     cluster.until_number("querier-1", "count(last_over_time(orders[1h]))", 2.0)?;
-    let status = cluster.data_of("querier-1", "/api/v1/status/cluster")?;
-    ensure!(features::are_defaults(&status), "{status}");
+    until_default_features(&cluster, "querier-1")?;
     if has_rules_api {
         wait::until_ok("the rule group is kept", PATIENCE, || cluster.get("ruler-1", GROUP)?.success(GROUP))?;
     }
@@ -330,7 +337,8 @@ fn a_rolling_upgrade_that_skips_a_release_stops_at_its_first_node() -> Result<()
     let page = cluster.until_says(&first, "Upgrade all nodes to 0.9 first, or stop all of them")?;
     ensure!(page.contains("is not ready"), "{page}");
     let control_plane = format!("--cluster.control-plane={}", cluster.grpc("ruler-1"));
-    let checked = Command::new(binary()?).args(["admin", "check-restart", &control_plane]).output()?;
+    let checked =
+        Command::new(binary()?).args(["admin", "check-restart", "--cluster.name=c", &control_plane]).output()?;
     let reason = String::from_utf8_lossy(&checked.stderr);
     ensure!(!checked.status.success() && reason.contains("ruler-1 runs version 0.8.0, which cannot run"), "{reason}");
     Ok(())
@@ -355,9 +363,11 @@ fn a_node_waits_for_required_features_until_a_ruler_of_its_version_leads() -> Re
     let page = cluster.until_says(&node, "this node waits for cluster features")?;
     ensure!(page.contains("is not ready") && page.contains("stable-targets"), "{page}");
     restart_ruler(&mut cluster, binary()?)?;
-    cluster.until_says(&node, "distributor is ready")?;
-    ensure!(features::are_defaults(&cluster.data_of(&node, "/api/v1/status/cluster")?));
-    Ok(())
+    until_default_features(&cluster, &node)?;
+    wait::until("the node no longer waits", PATIENCE, || {
+        let page = String::from_utf8(cluster.get(&node, "/-/ready")?.body)?;
+        Ok((!page.contains("waits for cluster features")).then_some(()))
+    })
 }
 
 /// A hidden flag that each role accepts.

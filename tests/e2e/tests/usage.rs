@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use e2e::api::{self, Points, Range};
 use e2e::cluster::Cluster;
 use e2e::narthex::{Server, Setup, binary};
+use e2e::operator::ENTRY as OPERATOR;
 use e2e::watchdog::Watchdog;
 use e2e::write::{self, Series};
 use e2e::{peer, process, wait};
@@ -259,7 +260,7 @@ fn client(cluster: &Cluster, node: &str, tenant: &str) -> Client {
 fn the_last_use_outlives_a_restart_of_every_node_and_stays_with_its_tenant() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("tenants.yml");
-    std::fs::write(&file, "enabled: true\ntrust_header: true\ntenants:\n  a: {}\n  b: {}\n")?;
+    std::fs::write(&file, format!("enabled: true\ntrust_header: true\n{OPERATOR}\ntenants:\n  a:\n  b:\n"))?;
     let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("querier", "z1")?;
     cluster.flags.push(format!("--tenants.file={}", file.display()));

@@ -19,6 +19,7 @@ pub struct Client {
     timeout: Duration,
     /// Lines that each request has.
     headers: String,
+    default_token: Option<&'static str>,
     stream: Option<BufReader<TcpStream>>,
 }
 
@@ -49,13 +50,18 @@ impl Response {
 impl Client {
     /// A client of `address` (host:port). `timeout` limits each read and write, not the whole request.
     pub fn new(address: &str, timeout: Duration) -> Client {
-        Client { address: address.to_string(), timeout, headers: String::new(), stream: None }
+        Client { address: address.to_string(), timeout, headers: String::new(), default_token: None, stream: None }
     }
 
     /// Adds a header to all requests.
     pub fn with_header(mut self, name: &str, value: &str) -> Client {
         self.headers.push_str(&format!("{name}: {value}\r\n"));
         self
+    }
+
+    /// Adds a token to the requests that have no credentials and name no tenant.
+    pub fn with_default_token(self, default_token: Option<&'static str>) -> Client {
+        Client { default_token, ..self }
     }
 
     /// Sends a GET request.
@@ -77,6 +83,10 @@ impl Client {
         head.push_str(&self.headers);
         for (name, value) in headers {
             head.push_str(&format!("{name}: {value}\r\n"));
+        }
+        let has = |name: &str| head.to_ascii_lowercase().contains(name);
+        if let Some(token) = self.default_token.filter(|_| !has("\nauthorization:") && !has("\nx-scope-orgid:")) {
+            head.push_str(&format!("Authorization: Bearer {token}\r\n"));
         }
         head.push_str("\r\n");
         let reused = self.stream.is_some();

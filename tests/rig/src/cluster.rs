@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::node::{Node, zone_of_host};
 use crate::process::{self, Process, Signal};
 use crate::write::{self, Series};
-use crate::{api, features, wait};
+use crate::{api, features, operator, wait};
 
 /// How long tests wait for a condition: ten times what it takes on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(240);
@@ -379,14 +379,19 @@ impl Cluster {
         })
     }
 
+    fn client(&self, name: &str) -> Client {
+        let token = operator::token_for(self.flags.iter().chain(&self.node(name).flags));
+        Client::new(self.http(name), RESPONSE_TIMEOUT).with_default_token(token)
+    }
+
     /// Sends a GET request to a node.
     pub fn get(&self, name: &str, path: &str) -> Result<Response> {
-        Client::new(self.http(name), RESPONSE_TIMEOUT).get(path)
+        self.client(name).get(path)
     }
 
     /// Sends a POST request without a body to a node. The status must be 2xx.
     pub fn post(&self, name: &str, path: &str) -> Result<Response> {
-        let responded = Client::new(self.http(name), RESPONSE_TIMEOUT).request("POST", path, &[], &[])?;
+        let responded = self.client(name).request("POST", path, &[], &[])?;
         ensure!(responded.status / 100 == 2, "{path}: status {}: {}", responded.status, responded.excerpt());
         Ok(responded)
     }
@@ -454,7 +459,7 @@ impl Cluster {
 
     /// Sends series once, and returns the status.
     pub fn push(&self, name: &str, series: &[Series]) -> Result<u16> {
-        write::post(&mut Client::new(self.http(name), RESPONSE_TIMEOUT), &write::body(series))
+        write::post(&mut self.client(name), &write::body(series))
     }
 
     /// Sends series until they are acknowledged, as a remote write sender does.
@@ -477,7 +482,7 @@ impl Cluster {
 
     /// Runs an instant query at the current time.
     pub fn query(&self, name: &str, expr: &str) -> Result<api::Annotated> {
-        api::query(&mut Client::new(self.http(name), RESPONSE_TIMEOUT), expr, now_ms())
+        api::query(&mut self.client(name), expr, now_ms())
     }
 }
 

@@ -7,6 +7,7 @@ pub mod fake_server;
 pub mod features;
 pub mod histogram;
 pub mod node;
+pub mod operator;
 pub mod process;
 pub mod wait;
 pub mod write;

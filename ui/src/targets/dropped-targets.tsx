@@ -37,8 +37,8 @@ export function DroppedTargets({ filter, total }: { filter: string; total: numbe
     <>
       {!search && total > droppedMatches && (
         <p class="hint">
-          {formatInteger(droppedMatches)} of {formatInteger(total)} are listed: see keep_dropped_targets in the
-          configuration.
+          {formatInteger(droppedMatches)} of {formatInteger(total)} are listed. Only operators see dropped targets, and
+          at most keep_dropped_targets of each job.
         </p>
       )}
       {(offset > 0 || droppedMatches > droppedTargets.length) && (

@@ -58,8 +58,10 @@ async function signInWithToken(token: string, { chosen }: Session): Promise<stri
  * the one that asked for it, so that one lies at the top.
  */
 async function signInWithPassword(): Promise<string> {
-  const { ok } = await send('metrics', { cache: 'no-store' });
-  if (!ok) return 'The server has not accepted you as an operator. Operators are the users of --web.config.file.';
+  await send('metrics', { cache: 'no-store' });
+  if (!(await readTenantsStatus()).operator) {
+    return 'The server has not accepted you as an operator. Operators are the users of --web.config.file, and the holders of operator_tokens.';
+  }
   location.reload();
   return '';
 }

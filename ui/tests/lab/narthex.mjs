@@ -43,6 +43,7 @@ export class Narthex {
       `--config.file=prometheus.yml`,
       `--storage.path=${data}`,
       `--web.listen-address=127.0.0.1:${this.port}`,
+      '--web.enable-remote-write-receiver',
       ...this.flags,
     ];
     this.process = spawn(findBinary(), ['all', ...options], { cwd: this.folder, stdio: ['ignore', 'ignore', 'pipe'] });

@@ -4,7 +4,12 @@ import { Narthex } from './narthex.mjs';
 import { until } from './page-test.mjs';
 import { remoteWrite } from './remote-write.mjs';
 
-export const TOKENS = { a: 'token-of-team-a', b: 'token-of-team-b', sender: 'token-that-only-writes' };
+export const TOKENS = {
+  operator: 'token-of-an-operator',
+  a: 'token-of-team-a',
+  b: 'token-of-team-b',
+  sender: 'token-that-only-writes',
+};
 export const OPERATOR = { username: 'alice', password: 'secret' };
 export const ODD_TEXT = '<img src=x onerror=alert(1)>';
 export const ODD_TENANT = "o'neil(*)!";
@@ -28,7 +33,7 @@ export async function startTenantServers() {
   const more = Array.from({ length: 996 }, (_, i) => [`shop-${i}`, {}]);
   const tenants = { ...TEAMS, [ODD_TENANT]: {}, ...Object.fromEntries(more) };
   const [trusting, closed, pairsOnly] = await Promise.all([
-    start({ enabled: true, trust_header: true, tenants }),
+    start({ enabled: true, trust_header: true, operator_tokens: [token('operator', ['read', 'admin'])], tenants }),
     start({ enabled: true, require_tenant: true, tenants: TEAMS }, USERS),
     start({ defaults: { ha_pairs: { enabled: true } } }),
   ]);
@@ -61,11 +66,7 @@ function start(file, users) {
   return Narthex.start({
     configuration: () => '',
     files: { 'tenants.yml': JSON.stringify(file, null, 1), ...(users && { 'web.yml': users }) },
-    flags: [
-      '--tenants.file=tenants.yml',
-      '--web.enable-remote-write-receiver',
-      ...(users ? ['--web.config.file=web.yml'] : []),
-    ],
+    flags: ['--tenants.file=tenants.yml', ...(users ? ['--web.config.file=web.yml'] : [])],
     headers: users && { authorization: `Basic ${btoa(`${OPERATOR.username}:${OPERATOR.password}`)}` },
   });
 }

@@ -81,7 +81,10 @@ pub(super) fn start(processes: &mut Processes, groups: usize, settings: &str) ->
     let file = processes.folder.join("tenants.yml");
     let tenants = Vec::from_iter((0..SENDERS).map(|n| format!("t{n}: {settings}"))).join(", ");
     std::fs::create_dir_all(&processes.folder)?;
-    std::fs::write(&file, format!("{{enabled: true, trust_header: true, tenants: {{{tenants}}}}}"))?;
+    std::fs::write(
+        &file,
+        format!("{{enabled: true, trust_header: true, {}, tenants: {{{tenants}}}}}", rig::operator::ENTRY),
+    )?;
     processes.cluster.flags.push(format!("--tenants.file={}", file.display()));
     let config = config(processes);
     processes.cluster.config = format!("{config}\nstorage: {{tsdb: {{out_of_order_time_window: 2d}}}}");

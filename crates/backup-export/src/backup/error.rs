@@ -17,6 +17,8 @@ pub enum Error {
     },
     #[error("--url and --compactor-url lead to different clusters")]
     TwoClusters,
+    #[error("the server has tenants: pass an operator's token or password, or name one tenant with --tenant")]
+    Anonymous,
     #[error("the server lists no tenant; check the token of --token-file, or the user of --http.config.file")]
     NoTenants,
     #[error("the server has no tenant {0} for these credentials")]

@@ -40,6 +40,8 @@ struct BackupApiResponse<T> {
 struct TenantList {
     enabled: bool,
     operator: bool,
+    #[serde(default)]
+    anonymous: bool,
     default: String,
     tenants: Vec<ListedTenant>,
 }
@@ -54,6 +56,10 @@ impl BackupServer {
     /// a querier and `blocks` to a compactor.
     pub fn connect(queries: Connection, blocks: Connection, only: Option<&TenantId>) -> Result<BackupServer, Error> {
         let list: TenantList = parse(queries.get("/api/v1/status/tenants")?)?;
+        // A backup that silently lacked all other tenants would look complete.
+        if list.anonymous && only.is_none() {
+            return Err(Error::Anonymous);
+        }
         let names = list.tenants.iter().map(|tenant| tenant.name.as_str());
         let selected = names.filter(|name| only.is_none_or(|only| only.as_str() == *name));
         let stored = |name: &str| TenantId::new(if name == list.default { TenantId::ANONYMOUS } else { name });

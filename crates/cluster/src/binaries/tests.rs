@@ -66,7 +66,7 @@ fn a_feature_waits_for_all_nodes_and_then_for_the_downgrade_window() {
 
 #[test]
 fn a_feature_on_demand_waits_for_a_running_node_that_asks_and_for_no_window() {
-    let mut cluster = cluster();
+    let cluster = cluster();
     let mut binaries = BinaryTracker::default();
     let due = |binaries: &mut BinaryTracker, cluster: &TestCluster| -> Vec<Feature> {
         let pending = binaries.pending(cluster.map(), &names("r"), WINDOW, at(0));

@@ -43,6 +43,7 @@ record! {
         switched_off: bool = "switched_off" [];
         trust_header: bool = "trust_header" [];
         operator_name: Option<PositionedText> = "operator_name" [];
+        operator_tokens: Vec<RawToken> = "operator_tokens" [];
         require_tenant: Option<bool> = "require_tenant" [];
         default_tenant: Option<PositionedText> = "default_tenant" [];
         defaults: RawSettings = "defaults" [];
@@ -183,6 +184,7 @@ impl RawFile {
             enabled: self.enabled,
             trust_header: self.trust_header,
             operator_name,
+            operator_tokens: self.operator_tokens.iter().map(RawToken::check).collect::<Result<_, _>>()?,
             require_tenant: self.require_tenant == Some(true),
             default_tenant,
             tenants,
@@ -217,16 +219,14 @@ impl RawFile {
     /// A token and a job each name one tenant.
     fn check_unique(&self) -> Result<(), TextError> {
         let mut hashes = HashMap::new();
+        let of_tenants = self.tenants.values().flat_map(|tenant| tenant.tokens.iter().flatten());
+        for PositionedText { text, at } in self.operator_tokens.iter().chain(of_tenants).map(|token| &token.sha256) {
+            if let Some(first) = hashes.insert(text.to_ascii_lowercase(), at.line) {
+                return reject(&[*at], format!("this token is also in line {first}: make a new one for each entry"));
+            }
+        }
         let mut jobs = HashMap::new();
         for (name, tenant) in &self.tenants {
-            for PositionedText { text, at } in tenant.tokens.iter().flatten().map(|token| &token.sha256) {
-                if let Some(first) = hashes.insert(text.to_ascii_lowercase(), at.line) {
-                    return reject(
-                        &[*at],
-                        format!("this token is also in line {first}: make a new one for each entry"),
-                    );
-                }
-            }
             for PositionedText { text, at } in &tenant.scrape_jobs {
                 if let Some(first) = jobs.insert(text, &name.text).filter(|first| **first != name.text) {
                     return reject(&[*at], format!("the job {text:?} belongs to {first} and to {}", name.text));

@@ -257,13 +257,13 @@ async fn two_namespaces() -> MockApi {
 #[tokio::test]
 async fn only_objects_of_the_named_namespaces_may_use_files() {
     let api = two_namespaces().await;
-    for (names, expected) in [(None, [true; 3]), (Some("*"), [true; 3]), (Some("own"), [true, false, false])] {
-        let file_namespaces = names.map(|name| vec![name.to_owned()]);
+    for (names, expected) in [(None, [false; 3]), (Some("*"), [true; 3]), (Some("own"), [true, false, false])] {
+        let file_namespaces = Vec::from_iter(names.map(str::to_owned));
         let monitors = start(&api, MonitorSelection { file_namespaces, ..MonitorSelection::default() });
         let mut known = monitors.objects();
         wait_for(&mut known, "all", |known| known.len() == 3).await;
         for (object, is_allowed) in known.borrow().as_ref().unwrap().iter().zip(expected) {
-            let reason = r#"it uses the local file "/token" (bearer_token_file), and namespace "shop" is not in --"#;
+            let reason = r#"it uses the local file "/token" (bearer_token_file), and namespace "#;
             match &object.wants {
                 Contribution::Nothing(why) => assert!(!is_allowed && why.starts_with(reason), "{names:?}: {why}"),
                 _ => assert!(is_allowed, "{names:?}: {}", object.name),
@@ -277,28 +277,10 @@ async fn selectors_follow_the_labels_of_objects_and_namespaces() {
     let api = two_namespaces().await;
     let labels = "team in (a)".to_owned();
     let namespace_labels = "monitored=yes".to_owned();
-    let monitors = start(&api, MonitorSelection { labels, namespace_labels, file_namespaces: None });
+    let monitors = start(&api, MonitorSelection { labels, namespace_labels, file_namespaces: Vec::new() });
     let mut known = monitors.objects();
     let names = |known: &[MonitoringObject]| known.iter().map(|object| object.name.clone()).collect::<Vec<_>>();
     wait_for(&mut known, "one namespace", |known| names(known) == ["ServiceMonitor own/a"]).await;
     api.send([json!({"type": "MODIFIED", "object": namespace("shop", json!({"monitored": "yes"}))})]);
     wait_for(&mut known, "both", |known| names(known) == ["ServiceMonitor own/a", "ServiceMonitor shop/a"]).await;
-}
-
-#[tokio::test]
-async fn the_status_warns_until_the_user_decides_about_files() {
-    let api = two_namespaces().await;
-    for (file_namespaces, expected) in
-        [(None, vec!["NarthexMonitorsMayReadFiles"]), (Some(vec!["*".to_owned()]), vec![])]
-    {
-        let dependencies = quick();
-        let http_client = Box::new(HttpClientConfig::parse("{}", "").unwrap());
-        let selection = MonitorSelection { file_namespaces, ..MonitorSelection::default() };
-        let _monitors =
-            Monitors::start(KubernetesAccess::Server { url: api.url(), http_client }, selection, &dependencies);
-        assert_eq!(
-            Vec::from_iter(dependencies.shared.problems.current().iter().map(|problem| problem.name.as_str())),
-            expected
-        );
-    }
 }

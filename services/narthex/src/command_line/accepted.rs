@@ -45,7 +45,7 @@ const NO_AGENT: &str = "there is no --agent";
 const IN_CLUSTER: &str = "in a cluster, other nodes go on sending, and --wal.retention-bytes limits the backlog";
 const TIMESTAMPS: &str = "timestamps are aligned as by default";
 
-/// Flags of Prometheus 3.14, of 2.x, and of Debian's package, that have no effect in any role.
+/// Flags of Prometheus 3.14, of 2.x, of Debian's package and of earlier releases, that have no effect in any role.
 #[rustfmt::skip]
 const OF_PROMETHEUS: &[(&str, Form, &str)] = &[
     ("alertmanager.timeout", Value, "`timeout` of an Alertmanager in the configuration sets it"),
@@ -83,6 +83,7 @@ const OF_PROMETHEUS: &[(&str, Form, &str)] = &[
     ("storage.tsdb.wal-compression", Switch, OWN_STORAGE),
     ("storage.tsdb.wal-compression-type", Value, OWN_STORAGE),
     ("storage.tsdb.wal-segment-size", Value, OWN_STORAGE),
+    ("web.behind-label-proxy", Switch, "no route passes prom-label-proxy unfiltered"),
     ("web.console.libraries", Value, NO_CONSOLES),
     ("web.console.templates", Value, NO_CONSOLES),
     ("web.local-assets", Value, "the web page is part of the program"),

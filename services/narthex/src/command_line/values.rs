@@ -16,7 +16,9 @@ pub(super) fn read<'a>(role: &str, flags: impl Iterator<Item = &'a Arg>, given: 
         name @ "storage.tsdb.retention.time" => {
             Some((name.to_owned(), RetentionFlags::from_arg_matches(given).ok()?.time().to_string()))
         }
-        name @ "web.enable-remote-write-receiver" => Some((name.to_owned(), "true".to_owned())),
+        name @ "web.enable-remote-write-receiver" if role != "all" || given.contains_id("control_plane") => {
+            Some((name.to_owned(), "true".to_owned()))
+        }
         // This flag can hold credentials.
         name @ "objstore.config" if !text(flag, given).is_empty() => Some((name.to_owned(), "<secret>".to_owned())),
         name => Some((name.to_owned(), text(flag, given))),

@@ -78,7 +78,7 @@ pub(crate) struct RawReadFlags {
     #[arg(long = "thanos.label", value_name = "NAME=VALUE", value_parser = label, requires = "thanos_listen_address")]
     pub(crate) thanos_labels: Vec<String>,
 
-    /// TLS and basic authentication for the StoreAPI, in the format of --web.config.file.
+    /// TLS and basic authentication for the StoreAPI, instead of those of --web.config.file, and in its format.
     #[arg(long = "thanos.tls-config-file", value_name = "FILE", requires = "thanos_listen_address")]
     pub(crate) thanos_tls_config_file: Option<PathBuf>,
 }
@@ -111,21 +111,20 @@ impl RawReadFlags {
     pub(crate) async fn serve_store_api(
         &self,
         api: &Arc<Api>,
+        web_flags: &super::WebFlags,
         access: &Access,
         stopped: &watch::Receiver<bool>,
     ) -> anyhow::Result<()> {
         let Some(address) = &self.thanos_listen_address else { return Ok(()) };
         let labels = Labels::from_pairs(self.thanos_labels.iter().map(|label| name_and_value(label)));
         let labels = labels.context("--thanos.label names a label twice")?;
-        let web = self
-            .thanos_tls_config_file
-            .as_deref()
-            .map(Web::open)
-            .transpose()
-            .context("use --thanos.tls-config-file")?;
+        let web = match &self.thanos_tls_config_file {
+            Some(file) => Some(Arc::new(Web::open(file).context("use --thanos.tls-config-file")?)),
+            None => crate::startup::open_web(web_flags)?,
+        };
         let limits = server::Limits { read_timeout: READ_TIMEOUT, ..server::Limits::default() };
         let listener = Server::bind(address, None, limits).await.context("use --thanos.listen-address")?;
-        info!(address = %listener.address()?, tls = web.as_ref().is_some_and(Web::has_tls), "serving StoreAPI");
+        info!(address = %listener.address()?, tls = web.as_deref().is_some_and(Web::has_tls), "serving StoreAPI");
         let listener = web.into_iter().fold(listener.with_tokens(Arc::new(access.clone())), Server::with_web);
         let serving = listener.serve(api.store_api(labels, access.clone()), stopped.clone());
         process::task::spawn_loop("StoreAPI", stopped, serving);

@@ -19,8 +19,7 @@ pub(crate) struct KubernetesFlags {
     /// Load only objects in namespaces whose labels match this selector.
     #[arg(long = "kubernetes.monitors.namespace-selector", value_name = "SELECTOR", requires = "monitors")]
     pub(crate) namespace_selector: Option<String>,
-    /// Comma-separated namespaces whose objects may reference local files; * for all. If unset, all may, and Narthex
-    /// reports a problem.
+    /// Comma-separated namespaces whose objects may reference local files; * for all. By default, none may.
     #[arg(
         long = "kubernetes.monitors.file-namespaces",
         value_name = "NAMES",
@@ -28,7 +27,7 @@ pub(crate) struct KubernetesFlags {
         value_parser = |name: &str| Ok::<_, std::convert::Infallible>(name.trim().to_owned()),
         requires = "monitors"
     )]
-    pub(crate) file_namespaces: Option<Vec<String>>,
+    pub(crate) file_namespaces: Vec<String>,
     /// Kubeconfig file for --kubernetes.monitors when running outside a pod.
     #[arg(long = "kubernetes.kubeconfig", value_name = "FILE", requires = "monitors")]
     pub(crate) kubeconfig: Option<PathBuf>,

@@ -14,7 +14,6 @@ use model::DurationMs;
 use process::ComputePool;
 use promql_engine::{self as engine, features};
 use querier::ApiOptions;
-use regexp::Regexp;
 use storage::Queryable;
 use tracing::{info, warn};
 
@@ -24,24 +23,15 @@ use super::{EndpointFlags, MemoryFlags, RawReadFlags, byte_size, duration, model
 /// Computations that wait for a thread.
 const COMPUTE_QUEUE_MAX: usize = 256;
 
-/// The default of `--web.cors.origin`.
-const ANY_ORIGIN: &str = ".*";
-
 /// Flags of the query API, beside [`QueryFlags`].
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ApiFlags {
     /// Enable the admin API: deleting series, snapshots, and inspecting a target's next scrape.
     #[arg(long = "web.enable-admin-api")]
     pub(crate) enable_admin_api: bool,
-    /// Accepted for compatibility: the remote-write receiver is always on.
+    /// Accept remote write and pushed text without credentials. Nodes of a cluster always do.
     #[arg(long = "web.enable-remote-write-receiver")]
     pub(crate) enable_remote_write_receiver: bool,
-    /// Regular expression for allowed CORS origins.
-    #[arg(long = "web.cors.origin", value_name = "REGEX", default_value = ANY_ORIGIN)]
-    pub(crate) cors_origin: String,
-    /// Disable /api/v1/rules/preview and /api/v1/alerts/episodes, which prom-label-proxy forwards unfiltered.
-    #[arg(long = "web.behind-label-proxy")]
-    pub(crate) behind_label_proxy: bool,
     /// Size of the results cache for range queries; 0 disables it. Defaults to 256MiB, or less if memory is small.
     #[arg(long = "query.cache-size", value_name = "SIZE", value_parser = byte_size)]
     pub(crate) cache_size: Option<ByteSize>,
@@ -74,31 +64,6 @@ impl ApiFlags {
     pub(crate) fn cache(&self, memory: &Memory) -> evaluator::result_cache::Options {
         let bytes_max = memory.plan().bytes_max(MemoryPurpose::CachedResults) as u64;
         evaluator::result_cache::Options { bytes_max, samples_min: self.cache_min_samples }
-    }
-
-    pub(crate) fn cors_origin(&self) -> anyhow::Result<Regexp> {
-        Regexp::matcher(&self.cors_origin).context("parse --web.cors.origin")
-    }
-
-    /// Allows state-changing requests only from the web UI and from origins that the user has named.
-    pub(crate) fn guard(&self, router: axum::Router, web: &super::WebFlags) -> anyhow::Result<axum::Router> {
-        Ok(server::reject_foreign_pages(router, self.trusted_origins(web)?))
-    }
-
-    /// Allows writes of samples from the origins that may also read them.
-    pub(crate) fn guard_writes(&self, router: axum::Router, web: &super::WebFlags) -> anyhow::Result<axum::Router> {
-        if self.cors_origin == ANY_ORIGIN {
-            return Ok(router);
-        }
-        Ok(server::reject_foreign_writes(router, self.trusted_origins(web)?))
-    }
-
-    fn trusted_origins(&self, web: &super::WebFlags) -> anyhow::Result<impl Fn(&str) -> bool + Send + Sync + use<>> {
-        let named = Some(self.cors_origin()?).filter(|_| self.cors_origin != ANY_ORIGIN);
-        let own = format!("{}/", web.external_url());
-        Ok(move |origin: &str| {
-            own.starts_with(&format!("{origin}/")) || named.as_ref().is_some_and(|named| named.is_match(origin))
-        })
     }
 }
 
@@ -194,7 +159,7 @@ impl QueryFlags {
 }
 
 /// Features of Prometheus 2 and 3 that are always on in Narthex.
-const ALWAYS_ON: [&str; 12] = [
+const ALWAYS_ON: [&str; 11] = [
     // `--config.auto-reload` acts on it.
     "auto-reload-config",
     "exemplar-storage",
@@ -206,9 +171,11 @@ const ALWAYS_ON: [&str; 12] = [
     "ooo-native-histograms",
     "promql-at-modifier",
     "promql-negative-offset",
-    "remote-write-receiver",
     "utf8-names",
 ];
+
+/// What Prometheus 2 takes for `--web.enable-remote-write-receiver`.
+pub(crate) const RECEIVER: &str = "remote-write-receiver";
 
 /// Evaluates independent rules of a group at the same time.
 pub(crate) const CONCURRENT_RULES: &str = "concurrent-rule-eval";
@@ -231,7 +198,7 @@ pub(crate) fn features_without_effect(features: &[String]) -> impl Iterator<Item
 /// Why a name in `--enable-feature` has no effect; `None` if the feature is on.
 fn no_effect_reason(feature: &str) -> Option<&'static str> {
     match feature {
-        "" | "agent" | CONCURRENT_RULES => None,
+        "" | "agent" | CONCURRENT_RULES | RECEIVER => None,
         known if WRITE_FEATURES.contains(&known) => None,
         known if features::is_known(known) || ALWAYS_ON.contains(&known) => None,
         internal if INTERNAL.contains(&internal) => {

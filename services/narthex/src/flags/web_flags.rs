@@ -3,10 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::Args;
 use proto::v1::UnusedFlag;
+use regexp::Regexp;
 
 use super::duration;
+
+const ANY_ORIGIN: &str = ".*";
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct WebFlags {
@@ -35,6 +39,9 @@ pub(crate) struct WebFlags {
     /// Title of the web UI.
     #[arg(long = "web.page-title", value_name = "TEXT", default_value = web_ui::TITLE)]
     pub(crate) page_title: String,
+    /// Regular expression for the origins of web pages that may read the API. Unless it is the default, they may also write.
+    #[arg(long = "web.cors.origin", value_name = "REGEX", default_value = ANY_ORIGIN)]
+    cors_origin: String,
     /// Comma-separated origins that may embed the web UI in a frame; * for all.
     #[arg(long = "web.frame-ancestors", value_name = "ORIGINS", value_delimiter = ',')]
     frame_ancestors: Vec<web_ui::FrameAncestor>,
@@ -64,6 +71,19 @@ impl GivenFlags {
 impl WebFlags {
     pub(crate) fn page(&self) -> web_ui::PageSettings {
         web_ui::PageSettings { title: self.page_title.clone(), frame_ancestors: self.frame_ancestors.clone() }
+    }
+
+    pub(crate) fn cors_origin(&self) -> anyhow::Result<Regexp> {
+        Regexp::matcher(&self.cors_origin).context("parse --web.cors.origin")
+    }
+
+    /// Whether pages of an origin may change something: those of the external URL, and those that the user has named.
+    pub(crate) fn trusted_origins(&self) -> anyhow::Result<impl Fn(&str) -> bool + Send + Sync + use<>> {
+        let named = Some(self.cors_origin()?).filter(|_| self.cors_origin != ANY_ORIGIN);
+        let own = format!("{}/", self.external_url());
+        Ok(move |origin: &str| {
+            own.starts_with(&format!("{origin}/")) || named.as_ref().is_some_and(|named| named.is_match(origin))
+        })
     }
 
     /// The URL for links to this server. By default it has the host's name, as in Prometheus.

@@ -172,7 +172,7 @@ pub(super) fn add(node: &mut RunningNode, flags: &CompactorFlags) -> anyhow::Res
         }
         NodeMode::Cluster(_) => {
             let removals = progress.removal_routes(flags.enable_admin_api);
-            routes = routes.merge(server::reject_foreign_pages(removals, |_| false));
+            routes = routes.merge(removals);
             let progress = progress.clone();
             let policy = policy.clone();
             node.parts.status.push(Box::new(move |status| {

@@ -69,10 +69,11 @@ pub(super) async fn add(
     let site_labels = site_labels.split(',').map(|name| name.trim().to_owned()).collect();
     let (pairs, finish) = distributor.serve_pairs(node.map.clone(), pairs_leader(&node.mode), site_labels);
     node.parts.stop.push(finish.map(Ok).boxed());
-    let router = match api {
-        Some(api) => api.guard_writes(distributor.router(), &node.flags.web)?,
-        None => distributor.router(),
-    };
+    let is_closed = node.mode.local().is_some()
+        && api.is_some_and(|api| !api.enable_remote_write_receiver)
+        && !features.iter().any(|feature| feature == crate::flags::RECEIVER);
+    let router =
+        if is_closed { distributor::only_with_credentials(distributor.router()) } else { distributor.router() };
     node.route(router.merge(pairs));
     let otlp = listen_otlp(flags, &node.flags.web, &node.access, &distributor, &node.process).await?;
     node.parts.otlp = otlp.map(|(listener, routes)| match node.mode {

@@ -98,7 +98,7 @@ pub(super) async fn add(node: &mut RunningNode, flags: &QuerierFlags) -> anyhow:
     };
     let administration = Admin { mode: node.mode.clone(), recent, tenants: node.access.tenants().clone() };
     let administration = flags.api.enable_admin_api.then(|| Arc::new(administration) as Arc<dyn Administration>);
-    let cors_origin = flags.api.cors_origin()?;
+    let cors_origin = node.flags.web.cors_origin()?;
     let lifecycle_enabled = flags.config.enable_lifecycle;
     let cache = flags.api.cache(&node.process.memory);
     let has_fixed_concurrency = node.flags.web.given.names.iter().any(|name| name == "query.max-concurrency");
@@ -111,7 +111,6 @@ pub(super) async fn add(node: &mut RunningNode, flags: &QuerierFlags) -> anyhow:
         cors_origin,
         administration,
         lifecycle_enabled,
-        is_behind_label_proxy: flags.api.behind_label_proxy,
         external_url: flags.node.web.external_url(),
         partial_response: flags.api.partial_response,
         slow_query_threshold: flags.api.log_slower_than,
@@ -125,8 +124,8 @@ pub(super) async fn add(node: &mut RunningNode, flags: &QuerierFlags) -> anyhow:
     if let Some(member) = node.mode.member() {
         node.parts.services.add_service(querier::QueryListsService::server(member.own.cluster.clone(), &api));
     }
-    flags.api.raw_reads.serve_store_api(&api, &node.access, &node.listeners_closed).await?;
-    node.route(flags.api.guard(api.router(), &node.flags.web)?);
+    flags.api.raw_reads.serve_store_api(&api, &node.flags.web, &node.access, &node.listeners_closed).await?;
+    node.route(api.router());
     Ok(())
 }
 

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use active_config::ActiveConfig;
 
-use crate::flags::{CONCURRENT_RULES, FlagValues, shown_features};
+use crate::flags::{CONCURRENT_RULES, FlagValues, RECEIVER, shown_features};
 
 /// The features that no flag changes.
-const FIXED: [(&str, &str, bool); 11] = [
-    ("api", "remote_write_receiver", true),
+const FIXED: [(&str, &str, bool); 10] = [
     ("rules", "keep_firing_for", true),
     ("rules", "query_offset", true),
     // The setting exists, whatever its default is.
@@ -24,10 +23,12 @@ const FIXED: [(&str, &str, bool); 11] = [
 
 /// Whether each feature is on, by area and name.
 pub(super) fn features(flags: &FlagValues, active_config: &ActiveConfig) -> BTreeMap<String, BTreeMap<String, bool>> {
-    let mut enabled = flags.get("enable-feature").into_iter().flat_map(|all| all.split(','));
+    let enables = |name| flags.get("enable-feature").is_some_and(|all| all.split(',').any(|feature| feature == name));
+    let has_receiver_flag = flags.get("web.enable-remote-write-receiver").is_some_and(|value| value == "true");
     let of_flags = [
+        ("api", "remote_write_receiver", has_receiver_flag || enables(RECEIVER)),
         ("prometheus", "auto_reload_config", active_config.reloads_on_change()),
-        ("rules", "concurrent_rule_eval", enabled.any(|feature| feature == CONCURRENT_RULES)),
+        ("rules", "concurrent_rule_eval", enables(CONCURRENT_RULES)),
     ];
     let mechanisms = config::discovery::mechanisms().map(|(name, works)| ("service_discovery_providers", name, works));
     let functions = template::function_names().map(|name| ("templating_functions", name, true));

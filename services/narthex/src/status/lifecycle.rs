@@ -48,5 +48,5 @@ fn lifecycle_routes(active_config: Arc<ActiveConfig>, stop: watch::Sender<bool>,
         }
     };
     let router = Router::new().route("/-/reload", axum::routing::post(reload.clone()).put(reload));
-    server::reject_foreign_pages(router.route("/-/quit", axum::routing::post(quit.clone()).put(quit)), |_| false)
+    router.route("/-/quit", axum::routing::post(quit.clone()).put(quit))
 }

@@ -1941,6 +1941,7 @@ paths:
                     properties:
                       enabled: {type: boolean}
                       operator: {type: boolean}
+                      anonymous: {type: boolean, description: "Present if tenants are enabled, and the request has no credentials and names no tenant."}
                       canReadAll: {type: boolean, description: "Present if the credentials may send X-Scope-OrgID: @all."}
                       default: {type: string}
                       tenants:
@@ -2335,7 +2336,7 @@ components:
               enum: [lookup, connectionRefused, unreachable, timeout, tls, proxy, connection, credentials, accessDenied, notFound,
                 httpStatus, webPage, contentType, invalidLine, invalidSeries, invalidBody, limit, memory, nodeDown, other]
             lastErrorLine: {type: integer}
-            lastResponse: {type: string, description: "For operators: the invalid line, or the start of the response."}
+            lastResponse: {type: string, description: "For operators, with `--web.enable-admin-api`: the invalid line, or the start of the response."}
             coveringFor: {type: string, description: The silent scraper that owns the target.}
             refusedSamples:
               type: array

@@ -61,12 +61,13 @@ pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
     snapshot.active.retain(|t| wanted.active && wanted.takes_pool(&t.scrape_pool));
     let health = form.url_get("health");
     snapshot.active.retain(|t| health.is_empty() || t.health.as_str().as_bytes() == health);
-    snapshot.dropped.retain(|t| wanted.dropped && wanted.takes_pool(&t.scrape_pool));
+    // A tenant's job may discover the pods of all teams, and drop those of others.
+    snapshot.dropped.retain(|t| form.caller.is_operator() && wanted.dropped && wanted.takes_pool(&t.scrape_pool));
     // The sort is stable, so the order within a pool does not change.
     snapshot.active.sort_by(|a, b| a.scrape_pool.cmp(&b.scrape_pool));
     snapshot.dropped.sort_by(|a, b| a.scrape_pool.cmp(&b.scrape_pool));
     let with_discovered = form.url_get("discoveredLabels") != b"false";
-    hide_details(&mut snapshot, form);
+    hide_details(api, &mut snapshot, form);
     let mut match_count = None;
     if let Some(page) = page {
         let all = std::mem::take(&mut snapshot.dropped);
@@ -102,18 +103,16 @@ pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
 }
 
 /// Removes what the caller has not requested, or may not see.
-fn hide_details(snapshot: &mut TargetsSnapshot, form: &Form) {
-    if !wants_details(form) {
-        for target in &mut snapshot.active {
+fn hide_details(api: &Api, snapshot: &mut TargetsSnapshot, form: &Form) {
+    for target in &mut snapshot.active {
+        if !wants_details(form) {
             target.details = ScrapeDetails::default();
-        }
-    } else if !may_see_responses(form) {
-        for target in &mut snapshot.active {
+        } else if !may_see_responses(form) || api.options.administration.is_none() {
             target.details.last_response = None;
         }
-        for job in snapshot.jobs.values_mut().filter(|job| !job.discovery_errors.is_empty()) {
-            job.discovery_errors = vec![HIDDEN_DISCOVERY_ERROR.to_owned()];
-        }
+    }
+    for job in snapshot.jobs.values_mut().filter(|job| !job.discovery_errors.is_empty() && !may_see_responses(form)) {
+        job.discovery_errors = vec![HIDDEN_DISCOVERY_ERROR.to_owned()];
     }
 }
 

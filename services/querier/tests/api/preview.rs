@@ -19,23 +19,20 @@ async fn preview(address: SocketAddr, rules: &str, parameters: &str) -> Value {
 
 #[tokio::test]
 async fn a_label_proxy_cannot_be_bypassed_by_earlier_paths_or_multipart_forms() {
-    for (is_behind_label_proxy, expected) in [(false, 200), (true, 404)] {
-        let options = ApiOptions { is_behind_label_proxy, ..ApiOptions::default() };
-        let (address, _) = start_with(store(&[r#"m{team="a"} 1"#, r#"m{team="b"} 1"#]), options).await;
-        let query = format!("start=0&end=10&group={}", harness::percent("{name: g, rules: [{alert: A, expr: m}]}"));
-        for (earlier, path) in [("rules/preview", "preview"), ("alerts/episodes", "episodes")] {
-            for (path, expected) in [(earlier, expected), (path, 200)] {
-                let response = client::send(address, "GET", &format!("/api/v1/{path}?{query}"), &[], b"").await;
-                assert_eq!(response.status, expected, "{path}");
-            }
+    let (address, _) = start_with(store(&[r#"m{team="a"} 1"#, r#"m{team="b"} 1"#]), ApiOptions::default()).await;
+    let query = format!("start=0&end=10&group={}", harness::percent("{name: g, rules: [{alert: A, expr: m}]}"));
+    for (earlier, path) in [("rules/preview", "preview"), ("alerts/episodes", "episodes")] {
+        for (path, expected) in [(earlier, 404), (path, 200)] {
+            let response = client::send(address, "GET", &format!("/api/v1/{path}?{query}"), &[], b"").await;
+            assert_eq!(response.status, expected, "{path}");
         }
-        let form = b"--b\r\nContent-Disposition: form-data; name=\"match[]\"\r\n\r\nm\r\n--b--\r\n";
-        let target = format!("/api/v1/series?match[]={}", harness::percent(r#"m{team="a"}"#));
-        let response =
-            client::send(address, "POST", &target, &[("Content-Type", "multipart/form-data; boundary=b")], form).await;
-        let response: Value = serde_json::from_slice(&response.body).unwrap();
-        assert_eq!(response["data"], json!([{"__name__": "m", "team": "a"}]));
     }
+    let form = b"--b\r\nContent-Disposition: form-data; name=\"match[]\"\r\n\r\nm\r\n--b--\r\n";
+    let target = format!("/api/v1/series?match[]={}", harness::percent(r#"m{team="a"}"#));
+    let response =
+        client::send(address, "POST", &target, &[("Content-Type", "multipart/form-data; boundary=b")], form).await;
+    let response: Value = serde_json::from_slice(&response.body).unwrap();
+    assert_eq!(response["data"], json!([{"__name__": "m", "team": "a"}]));
 }
 
 #[tokio::test]

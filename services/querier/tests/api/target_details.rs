@@ -49,7 +49,7 @@ async fn get(client: Client, route: &str) -> Value {
 #[tokio::test]
 async fn only_operators_who_ask_see_responses_and_errors_of_discovery() {
     let data = &get(Client::Operator, "targets?details=true").await["data"];
-    assert_eq!(data["activeTargets"][0]["details"], json!({"lastErrorKind": "webPage", "lastResponse": "<secret>"}));
+    assert_eq!(data["activeTargets"][0]["details"], json!({"lastErrorKind": "webPage"}), "the admin API is off");
     assert_eq!(data["jobs"]["a"]["discoveryErrors"], json!(["/etc/secret"]));
     for client in [Client::Tenant, Client::ForeignPage] {
         let data = &get(client, "targets?details=true").await["data"];
@@ -64,6 +64,15 @@ async fn only_operators_who_ask_see_responses_and_errors_of_discovery() {
 }
 
 #[tokio::test]
+async fn a_tenant_gets_only_the_counts_of_dropped_targets() {
+    let counts = get(Client::Operator, "targets").await["data"]["droppedTargetCounts"].take();
+    for route in ["targets", "targets?state=dropped&droppedLimit=5"] {
+        let data = &get(Client::Tenant, route).await["data"];
+        assert_eq!((&data["droppedTargets"], &data["droppedTargetCounts"]), (&json!([]), &counts));
+    }
+}
+
+#[tokio::test]
 async fn dropped_targets_come_in_pages() {
     for (parameters, pods, matches) in [
         ("droppedLimit=2", "Pod-0 Pod-1", 30),
@@ -72,7 +81,7 @@ async fn dropped_targets_come_in_pages() {
         ("droppedSearch=x+POD%3Dpod-2+-pod-21&droppedOffset=1&droppedLimit=2", "Pod-20 Pod-22", 10),
         ("droppedSearch=nothing", "", 0),
     ] {
-        let data = &get(Client::Tenant, &format!("targets?state=dropped&{parameters}")).await["data"];
+        let data = &get(Client::Operator, &format!("targets?state=dropped&{parameters}")).await["data"];
         let found = data["droppedTargets"].as_array().unwrap().iter();
         let found = Vec::from_iter(found.map(|target| target["discoveredLabels"]["pod"].as_str().unwrap()));
         assert_eq!((found.join(" ").as_str(), &data["droppedMatches"]), (pods, &json!(matches)), "{parameters}");

@@ -390,20 +390,20 @@ async fn a_scraper_without_new_maps_continues_with_the_same_timestamps() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn series_of_removed_targets_are_ended_and_those_of_moved_ones_are_not() {
+async fn series_of_removed_targets_are_ended_and_those_of_changed_ones_are_not() {
     retry_after_stalls(|| async {
         let cluster = Cluster::start(&["s0", "s1"]).await;
         cluster.until_each_has("two ticks of each", &["s0", "s1"], 2).await?;
         let gone = TARGETS - 1;
         let (holder, other) = if cluster.held("s0").contains(&gone) { ("s0", "s1") } else { ("s1", "s0") };
-        // A different timeout makes a different target. It writes the same series, but may belong to another scraper.
+        // A different timeout makes a different target. It writes the same series, and keeps its scraper.
         let yaml = cluster.yaml(gone).replace("scrape_timeout: 1000ms", "scrape_timeout: 999ms");
         let before = cluster.held("s0");
         for node in &cluster.nodes {
             node.fixture.apply(&yaml).await;
         }
         let moved = before.symmetric_difference(&cluster.held("s0")).filter(|n| **n != gone).count();
-        assert!(moved > 0, "some change hands by their new hashes");
+        assert_eq!(moved, 0);
         let n = gone.to_string();
         for name in ["a", "up"] {
             let series = [("__name__", name), ("n", n.as_str())];
@@ -415,7 +415,7 @@ async fn series_of_removed_targets_are_ended_and_those_of_moved_ones_are_not() {
         for node in &cluster.nodes {
             for target in 0..gone {
                 let values = node.fixture.replica.values(&[("n", &target.to_string())]);
-                assert!(!values.contains(&None), "{} ended series of {target}, which moved", node.name);
+                assert!(!values.contains(&None), "{} ended series of {target}, which has changed", node.name);
             }
         }
         Ok(())
@@ -540,37 +540,6 @@ async fn the_states_of_all_scrapers_contain_all_targets() {
         assert_eq!(rules[0].regex(), "[0-9]|[1-4][0-9]|5[0-3]");
         assert!(scraper.relabel_rules(&[model::TenantId::anonymous()], "x".to_owned()).await.unwrap().is_none());
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_new_ring_and_the_seeded_ticks_begin_without_a_gap() {
-    retry_after_stalls(|| async {
-        let names = ["s0", "s1", "s2"];
-        let cluster = Cluster::start(&names).await;
-        cluster.until_each_has("two ticks of each", &names, 2).await?;
-        let before = names.map(|name| cluster.held(name));
-        cluster.publish(&[]);
-        let is_shared = || names.iter().map(|name| cluster.held(name).len()).sum::<usize>() == TARGETS;
-        // The sum can be right by chance while a scraper still has the old map.
-        let have_changed = || names.iter().zip(&before).all(|(name, before)| cluster.held(name) != *before);
-        let are_held = || BTreeSet::from_iter(names.iter().flat_map(|name| cluster.held(name))).len() == TARGETS;
-        until("the targets have moved", || have_changed() && are_held() && is_shared()).await?;
-        cluster.until_each_has("six ticks of each", &names, 6).await?;
-        let counts = names.map(|name| cluster.node(name).fixture.scraper.job_targets().remove(0));
-        cluster.stop().await;
-        assert!(counts.iter().all(|job| job.known as usize == TARGETS), "{counts:?}");
-        assert_eq!(counts.iter().map(|job| job.scraped as usize).sum::<usize>(), TARGETS);
-        for target in 0..TARGETS {
-            let ticks = Vec::from_iter(cluster.ticks(target));
-            let steps = Vec::from_iter(ticks.windows(2).map(|pair| pair[1] - pair[0]));
-            let is_shifted = (ticks[ticks.len() - 1] - ticks[0]) % INTERVAL_MS != 0;
-            let is_right =
-                is_shifted && steps.iter().all(|step| *step <= INTERVAL_MS) && steps.last() == Some(&INTERVAL_MS);
-            check(is_right, || format!("target {target}: {:?}", cluster.by_node(target)))?;
-        }
-        Ok(())
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

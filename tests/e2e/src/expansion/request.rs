@@ -78,7 +78,11 @@ impl Request {
     pub fn send(&self, site: &Site, open: &mut Vec<TcpStream>) -> Result<Option<Response>> {
         let address = if self.target.starts_with("/thanos.") { site.store_api.clone() } else { site.setup.address() };
         let client = Client::new(&address, PATIENCE);
-        let mut client = if self.is_of_operator { client } else { client.with_header("X-Scope-OrgID", GREEDY) };
+        let mut client = if self.is_of_operator {
+            client.with_default_token(Some(crate::operator::TOKEN))
+        } else {
+            client.with_header("X-Scope-OrgID", GREEDY)
+        };
         let mut send = || client.request(self.method, &self.target, &self.headers, &self.body);
         match self.ending {
             Ending::Complete => send().map(Some),

@@ -60,7 +60,7 @@ impl Site {
         let mut setup = Setup::narthex(folder)?;
         let tenants = folder.join("tenants.yml");
         let settings = json!({
-            "enabled": true, "trust_header": true, "default_tenant": GREEDY,
+            "enabled": true, "trust_header": true, "default_tenant": GREEDY, "operator_tokens": crate::operator::tokens(),
             "defaults": {"ha_pairs": {"enabled": true}}, "tenants": {GREEDY: {}, QUIET: {}},
         });
         std::fs::write(&tenants, settings.to_string())?;

@@ -182,25 +182,6 @@ fn a_conflict_with_kubectl_scale_is_rejected_before_anything_is_applied() -> Res
 }
 
 #[test]
-fn on_delete_needs_a_patch_if_helm_does_not_own_the_partition() -> Result<()> {
-    let Some(chart) = Chart::new()? else { return Ok(()) };
-    let mut live = json!(chart.render(&roles(&json!({})))?);
-    let owned = json!({"f:updateStrategy": {"f:rollingUpdate": {"f:partition": {}}}});
-    for (operation, fields, expected) in
-        [("Apply", json!({}), true), ("Apply", owned, false), ("Update", json!({}), false)]
-    {
-        live["StatefulSet/ingester"]["metadata"]["managedFields"] =
-            json!([{"manager": "helm", "operation": operation, "fieldsV1": {"f:spec": fields}}]);
-        let patch = "patch statefulset ingester -p";
-        let error = chart.upgrade(&live, &roles(&json!({"updateStrategy": "OnDelete"}))).err();
-        assert_eq!(error.map(|error| error.to_string().contains(patch)), expected.then_some(true));
-        let rejection = hook_output(&chart, &chart.upgrade(&live, &roles(&json!({"image": "new"})))?, 1)?;
-        assert_eq!(rejection.contains(patch), expected, "{rejection}");
-    }
-    Ok(())
-}
-
-#[test]
 fn existing_volumes_decide_the_minimum_of_ingesters_and_the_failure_domain() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     let claims =

@@ -8,6 +8,8 @@ use super::messages::{self, Body, Protocol};
 pub(super) enum Check {
     /// Nothing of any tenant, whatever the status.
     NoData,
+    /// Describes all tenants. `permissions.rs` checks who may read it.
+    Metrics,
     /// For operators, with this method.
     Operator(&'static str),
     Reads(Vec<Read>),
@@ -69,7 +71,8 @@ pub(super) fn check_of(route: &str) -> Option<Check> {
     let route = route.strip_prefix("/prometheus").unwrap_or(route);
     Some(match route {
         "/-/healthy" | "/-/ready" | "/version" => Check::NoData,
-        "/metrics" | "/cluster" => Check::Operator("GET"),
+        "/cluster" => Check::Operator("GET"),
+        "/metrics" => Check::Metrics,
         "/-/reload" | "/-/quit" => Check::Operator("POST"),
         "/federate" => Check::Reads(vec![get("match[]={__name__=~'.%2B'}", &["VALUE", "only_WORD", "value-WORD"])]),
         "/otlp/v1/metrics" => Check::Writes(&[Protocol::Otlp]),
@@ -158,8 +161,8 @@ fn reads_of(route: &str) -> Option<Vec<Read>> {
             vec![get("", &["filed for WORD: VALUE", "space-WORD"]), get("file[]=space-WORD", &["stored for WORD"])]
         }
         "alerts" => vec![get("", &["filed for WORD: VALUE", "stored for WORD"])],
-        "episodes" | "alerts/episodes" => vec![get("", &["startsAt"])],
-        "preview" | "rules/preview" => vec![get(
+        "episodes" => vec![get("", &["startsAt"])],
+        "preview" => vec![get(
             "start=NOW&end=NOW&group=%7Bname:+g,+interval:+1ms,+rules:+[%7Balert:+A,+expr:+sum(equal),+annotations:+\
              %7Ba:+'%7B%7Bprintf+%22%25.0f%22+$value%7D%7D'%7D%7D]%7D",
             &["\"VALUE\""],

@@ -40,6 +40,10 @@ pub(super) fn calls() -> [Call; 4] {
 }
 
 impl Call {
+    pub(super) fn empty(path: &'static str) -> Call {
+        Call { path, message: Vec::new(), shows: &[] }
+    }
+
     /// The headers and the body of the response.
     pub(super) fn send(&self, address: &str, headers: &Headers) -> Result<Vec<u8>> {
         // Some versions of curl drop a rejection that arrives before they have sent the whole request.

@@ -25,6 +25,32 @@ const OLD_SAMPLES: &str = "/api/v1/query?query=max_over_time(old_equal[7d])";
 const NOBODY: &str = "dunes";
 const NO_BLOCK: &str = "00000000000000000000000001";
 
+pub(super) fn has_query_api(name: &str) -> bool {
+    name == "all" || name.starts_with("querier")
+}
+
+/// The routes of a process, from its debug log.
+pub(super) fn logged_routes(name: &str, log: &str) -> Result<BTreeSet<String>> {
+    let routers = Vec::from_iter(log.lines().filter(|line| line.contains("msg=\"serving routes\"")));
+    // Each fallback leads to a router that is logged, too. Only that of the query API responds with 404 itself.
+    let fallbacks = routers.iter().filter(|line| line.contains("has_fallback=true")).count();
+    ensure!(fallbacks + 1 == routers.len() + usize::from(has_query_api(name)), "{name} hides routes: {routers:#?}");
+
+    let lists = routers.iter().filter_map(|line| line.split_once(" paths="));
+    let paths = lists.flat_map(|(_, list)| list.trim_matches('"').split_whitespace().map(str::to_owned));
+    let mut paths = BTreeSet::from_iter(paths);
+    ensure!(paths.contains("/-/ready"), "{name} has logged {routers:#?}");
+    // The guard in front of the routers serves one path itself, and maps Mimir's paths to theirs.
+    paths.insert("/api/v1/status/tenants".to_owned());
+    if paths.contains("/api/v1/write") {
+        paths.insert("/api/v1/push".to_owned());
+    }
+    let is_mapped = |path: &&String| path.starts_with("/api/v1/") && *path != "/api/v1/push" || *path == "/federate";
+    let of_api = paths.iter().filter(is_mapped);
+    paths.extend(Vec::from_iter(of_api.map(|path| format!("/prometheus{path}"))));
+    Ok(paths)
+}
+
 pub(super) struct Node {
     name: String,
     address: String,
@@ -32,30 +58,12 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Takes the routes from the debug log. Fails if the test has no request for one.
+    /// Fails if the test has no request for a route.
     pub(super) fn from_log(name: &str, address: &str, log: &str) -> Result<Node> {
-        let routers = Vec::from_iter(log.lines().filter(|line| line.contains("msg=\"serving routes\"")));
-        // Each fallback leads to a router that is logged, too. Only that of the query API responds with 404 itself.
-        let fallbacks = routers.iter().filter(|line| line.contains("has_fallback=true")).count();
-        let has_query_api = name == "all" || name.starts_with("querier");
-        ensure!(fallbacks + 1 == routers.len() + usize::from(has_query_api), "{name} hides routes: {routers:#?}");
-
-        let lists = routers.iter().filter_map(|line| line.split_once(" paths="));
-        let paths = lists.flat_map(|(_, list)| list.trim_matches('"').split_whitespace().map(str::to_owned));
-        let mut paths = BTreeSet::from_iter(paths);
-        ensure!(paths.contains("/-/ready"), "{name} has logged {routers:#?}");
-        // The guard in front of the routers serves one path itself, and maps Mimir's paths to theirs.
-        paths.insert("/api/v1/status/tenants".to_owned());
-        if paths.contains("/api/v1/write") {
-            paths.insert("/api/v1/push".to_owned());
-        }
-        let is_mapped =
-            |path: &&String| path.starts_with("/api/v1/") && *path != "/api/v1/push" || *path == "/federate";
-        let of_api = paths.iter().filter(is_mapped);
-        paths.extend(Vec::from_iter(of_api.map(|path| format!("/prometheus{path}"))));
+        let paths = logged_routes(name, log)?;
         let with_check = |path: String| match check_of(&path) {
             // Only the query API has reduced responses for tenants.
-            Some(_) if !has_query_api && PROCESS_STATUS.iter().any(|end| path.ends_with(end)) => {
+            Some(_) if !has_query_api(name) && PROCESS_STATUS.iter().any(|end| path.ends_with(end)) => {
                 Ok((path, Check::Operator("GET")))
             }
             Some(check) => Ok((path, check)),
@@ -101,7 +109,7 @@ impl Request {
 }
 
 /// The path of a route, with this text instead of its parameters.
-fn path_of(route: &str, parameters: &str) -> String {
+pub(super) fn path_of(route: &str, parameters: &str) -> String {
     match route.find('{').zip(route.rfind('}')) {
         Some((first, last)) => format!("{}{parameters}{}", &route[..first], &route[last + 1..]),
         None => route.to_owned(),
@@ -224,6 +232,11 @@ impl Walk {
         Ok(())
     }
 
+    /// Whether operators have passwords, so that every request needs credentials.
+    fn has_users(&self) -> bool {
+        self.operator.iter().any(|(_, value)| value.starts_with("Basic "))
+    }
+
     fn querier(&self) -> &Node {
         let serves_queries = |node: &&Node| node.routes.iter().any(|(route, _)| route == "/api/v1/query");
         self.nodes.iter().find(serves_queries).expect("a node answers queries")
@@ -285,7 +298,7 @@ impl Walk {
                 self.until_shown(node, tenant, &Request::new(method, route), shows).map(drop)
             }
             Check::BackupOfBlock => self.check_block_reads(node, route, tenant),
-            Check::Writes(_) | Check::DeletesSeries | Check::Admin | Check::CancelsQuery => Ok(()),
+            Check::Metrics | Check::Writes(_) | Check::DeletesSeries | Check::Admin | Check::CancelsQuery => Ok(()),
         })?;
         for call in store_api::calls() {
             wait::until(&format!("{} finds {:?} by {}", tenant.name, call.shows, call.path), PATIENCE, || {

@@ -102,7 +102,7 @@ impl Site {
                 command.args(node.arguments(&[self.nodes.grpc("ruler-1").to_owned()]));
             } else {
                 command.args(["all", "--storage.path=all-1/data", "--config.file=all-1/prometheus.yml"]);
-                command.arg(format!("--web.listen-address={}", node.http));
+                command.arg(format!("--web.listen-address={}", node.http)).arg("--web.enable-remote-write-receiver");
                 command.args(bucket.map(|_| "--objstore.config-file=all-1/bucket.yml"));
             }
             if name == self.node("querier") {

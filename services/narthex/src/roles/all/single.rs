@@ -88,7 +88,7 @@ fn add_status(node: &mut RunningNode, local: &LocalStorage, flags: &AllFlags) ->
     let compaction = local.location.merges().then(|| local.compaction.clone());
     node.route(cluster_status::routes(bucket, &local.ingester, compaction));
     node.route(problem_routes(&node.process, &flags.web.given));
-    node.route(flags.api.guard(local.compaction.removal_routes(flags.api.enable_admin_api), &flags.web)?);
+    node.route(local.compaction.removal_routes(flags.api.enable_admin_api));
     let unused_flags = membership::flags_problem(&flags.web.given.without_effect);
     node.process.health.add_source(move || unused_flags.clone());
     Ok(())

@@ -38,7 +38,7 @@ impl Walk {
                 let request = Request::new("POST", route);
                 self.tenants.iter().try_for_each(|tenant| self.send(node, tenant, &request).map(drop))
             }
-            Check::Backup(..) | Check::BackupOfBlock => Ok(()),
+            Check::Metrics | Check::Backup(..) | Check::BackupOfBlock => Ok(()),
             Check::NoData | Check::Operator(_) | Check::Reads(_) | Check::StoredRules(_, Changes::Nothing) => Ok(()),
         }
     }

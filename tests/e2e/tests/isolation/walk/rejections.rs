@@ -24,7 +24,7 @@ impl Walk {
         let tenant = &self.tenants[0];
         let rejects = |right, request: Request| self.check_rejected(node, right, &request);
         match check {
-            Check::NoData => Ok(()),
+            Check::NoData | Check::Metrics => Ok(()),
             Check::Operator(method) if route.ends_with("/next_scrape") => self.check_next_scrape(node, method, route),
             Check::Operator(method) => self.check_for_operators(node, &Request::new(method, route)),
             // This route lists the permissions of any caller.
@@ -97,14 +97,14 @@ impl Walk {
         if right.is_some() {
             all.push(rejection(naming(Vec::new(), "@all"), 401, ""));
         }
-        if !self.operator.is_empty() && right.is_some_and(|right| right != "read") {
+        if right.is_some_and(|right| right != "read") {
             all.push(rejection(naming(self.operator.clone(), "@all"), 400, "only reads"));
         }
         if right == Some("read") {
             all.push(rejection(naming(of_second(), &format!("{}|{}", second.name, first.name)), 403, "token"));
         }
         // With users in the web file, the header is not trusted and requests need credentials.
-        if !self.operator.is_empty() && right.is_some() {
+        if self.has_users() && right.is_some() {
             all.push(rejection(naming(Vec::new(), &first.name), 401, ""));
         }
         all.extend(right.map(|right| rejection(vec![bearer(&first.token(&format!("no-{right}")))], 403, right)));
@@ -112,9 +112,8 @@ impl Walk {
     }
 
     fn check_rejected(&self, node: &Node, right: Option<&str>, request: &Request) -> Result<()> {
-        // An operator with a password may list and delete the rule groups of an unlisted tenant.
-        let accepts_unlisted =
-            !self.operator.is_empty() && request.target.contains("/config/v1/rules") && request.method != "POST";
+        // An operator may list and delete the rule groups of an unlisted tenant.
+        let accepts_unlisted = request.target.contains("/config/v1/rules") && request.method != "POST";
         for Rejection { headers, status, reason } in self.rejections(right) {
             let response = node.send(&headers, request)?;
             let method = request.method;
@@ -138,13 +137,13 @@ impl Walk {
         self.ensure_no_leak(None, what, text.as_bytes())
     }
 
-    /// No tenant sees a response, not even of its own job. An operator with a password sees those of the named tenant.
+    /// No tenant sees a response, not even of its own job. An operator sees those of the named tenant.
     fn check_next_scrape(&self, node: &Node, method: &'static str, route: &str) -> Result<()> {
         for tenant in &self.tenants {
             let request = Request::new(method, &format!("{route}?scrapePool=job-{}&labels=%7B%7D", tenant.word));
             if tenant.is_default() {
                 self.check_for_operators(node, &request)?;
-            } else if !self.operator.is_empty() {
+            } else {
                 let mut headers = self.operator.clone();
                 ensure!(node.send(&headers, &request)?.status == 400, "the default tenant has {}", request.target);
                 headers.push(("X-Scope-OrgID", tenant.name.clone()));
