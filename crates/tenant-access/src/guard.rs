@@ -199,15 +199,20 @@ fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: Log
         None if identity.reads_all() && !request.method().is_safe() => return Err(Denial::AllOnlyReads),
         Some(Route::Metrics) | None => Need::Operator,
     };
+    let right = if request.method().is_safe() { Permission::Read } else { Permission::Admin };
+    if need == Need::Operator && identity.is_operator && !identity.has(right) {
+        return Err(Denial::MissingPermission(right));
+    }
     identity.admit(need)
 }
 
-/// The status of a probe, and the line `repaired`, for which a rolling restart waits.
+/// The status of a probe, and the words for which a rolling restart waits.
 async fn without_details(response: Response) -> Response {
     let (head, body) = response.into_parts();
     let text = to_bytes(body, usize::MAX).await.unwrap_or_default();
-    if head.status == StatusCode::OK && text.split(|byte| *byte == b'\n').any(|line| line == b"repaired") {
-        return "OK\nrepaired\n".into_response();
+    let is_awaited = |line: &&str| ["repaired", "this ingester is a member of no group"].contains(line);
+    if let Some(line) = String::from_utf8_lossy(&text).lines().find(is_awaited).filter(|_| head.status.is_success()) {
+        return format!("OK\n{line}\n").into_response();
     }
     server::status_only(Response::from_parts(head, Body::empty()))
 }
@@ -234,7 +239,6 @@ fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: LoginStatus) -> 
     let mut tenants: Vec<Value> = match identity.is_operator {
         true if enabled => file.tenants.keys().map(entry).collect(),
         true => vec![entry(&default)],
-        false if identity.is_anonymous() && !file.require_tenant => vec![entry(&default)],
         false => identity.named.iter().map(entry).collect(),
     };
     tenants.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
@@ -243,7 +247,8 @@ fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: LoginStatus) -> 
     if enabled && identity.all_tenants != AllTenants::Forbidden {
         list["canReadAll"] = Value::Bool(true);
     }
-    if identity.is_anonymous() {
+    // The default tenant is not listed, because a backup takes the list for all that it has to save.
+    if identity.is_anonymous() && !file.require_tenant {
         list["anonymous"] = Value::Bool(true);
     }
     Ok(list)

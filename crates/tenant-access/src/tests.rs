@@ -83,7 +83,11 @@ impl Node {
             let names: Vec<_> = caller.tenants().iter().map(model::TenantId::as_str).collect();
             let cors = [(header::ACCESS_CONTROL_ALLOW_HEADERS, "Accept"), (header::ACCESS_CONTROL_ALLOW_ORIGIN, "o")];
             let kind = if caller.is_operator() { "operator" } else { "tenant" };
-            let note = if uri.query() == Some("repaired") { "\nrepaired\n" } else { "" };
+            let note = match uri.query() {
+                Some("repaired") => "\nrepaired\n",
+                Some("spare") => "\nthis ingester is a member of no group\n",
+                _ => "",
+            };
             (cors, format!("{kind} {} {uri}{note}", names.join("|")))
         });
         let (method, uri) = line.split_once(' ').unwrap();
@@ -217,7 +221,7 @@ async fn a_header_alone_counts_only_if_it_is_trusted() {
     untrusted.check(User, &[(QUERY, &[(ORG, "b|a")], 200, "operator a|b "), (QUERY, &[(ORG, "c")], 403, "c is")]).await;
     let listed = untrusted.listed(NotNeeded, &[]).await;
     assert_eq!((&listed["operator"], &listed["anonymous"]), (&json!(false), &json!(true)));
-    assert_eq!(Vec::from_iter(listed["tenants"].as_array().unwrap().iter().map(|one| &one["name"])), ["anonymous"]);
+    assert_eq!(listed["tenants"], json!([]));
 
     let trusted = Node::on("trust_header: true\ndefault_tenant: main\nrequire_tenant: true");
     let most = ["a"; 100].join("|");
@@ -403,11 +407,12 @@ async fn a_grant_to_a_tenant_that_anyone_can_read_is_a_problem() {
 }
 
 #[tokio::test]
-async fn an_operator_token_opens_all_routes_and_has_its_rights_at_every_tenant() {
+async fn an_operator_token_has_its_rights_at_every_tenant_and_on_the_routes_of_operators() {
     let node = Node::on(&format!("operator_tokens: [{{sha256: {}, rights: [read]}}]", hash("operates")));
     let operator = (AUTH, "Bearer operates");
     let cases: &[(&str, Headers<'_>, u16, &str)] = &[
-        ("POST /-/quit", &[operator], 200, "operator anonymous"),
+        ("GET /api/v1/status/cluster", &[operator], 200, "operator anonymous"),
+        ("POST /-/quit", &[operator], 403, "lacks the right admin"),
         (QUERY, &[operator, (ORG, "b")], 200, "operator b "),
         (QUERY, &[operator, (ORG, "@all")], 200, "operator a|anonymous|b "),
         ("POST /api/v1/write", &[operator, (ORG, "b")], 403, "lacks the right write"),
@@ -436,6 +441,7 @@ async fn behind_a_gateway_only_the_name_of_operators_opens_their_routes() {
         ("GET /metrics", &[], 401, "names no tenant"),
         ("GET /-/ready", &[], 200, "OK\n"),
         ("GET /-/ready?repaired", &[], 200, "OK\nrepaired\n"),
+        ("GET /-/ready?spare", &[], 200, "OK\nthis ingester is a member of no group\n"),
         ("POST /api/v1/write", &[("thanos-tenant", "a")], 401, "names no tenant"),
         ("POST /-/quit", &[(ORG, "a")], 403, "for operators"),
         ("POST /-/quit", &[(ORG, "ops")], 200, "operator anonymous"),

@@ -22,7 +22,7 @@ pub fn run(
         Permission::ALL.into_iter().filter(|right| permissions.contains(right)).map(Permission::as_str).collect();
     writeln!(console.err, "The token, which is stored nowhere:")?;
     writeln!(console.out, "{token}")?;
-    writeln!(console.err, "Its entry under `tokens:` of the tenant:")?;
+    writeln!(console.err, "Its entry under `tokens:` of a tenant, or under `operator_tokens:`:")?;
     let name = serde_json::Value::from(name);
     let sha256 = hex(hash(token.as_bytes()));
     writeln!(console.out, "- {{name: {name}, sha256: {sha256}, rights: [{}]}}", permissions.join(", "))?;

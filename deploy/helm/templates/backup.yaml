@@ -1,6 +1,10 @@
 {{- with .Values.backup }}
 {{- if .schedule }}
 {{- if eq (empty .bucketSecret) (empty .volumeClaim) }}{{ fail "backup needs either bucketSecret or volumeClaim" }}{{ end }}
+{{- $hasOperator := or $.Values.users (include "narthex.operatorHeader" $) (regexMatch "--(token-file|tenant|http.config.file)" (toJson .extraArgs)) }}
+{{- if and (include "narthex.text" $.Values.tenants | fromYaml).enabled (not $hasOperator) }}
+{{- fail "a backup of all tenants needs an operator: set users=true, or operator_name in tenants, or --token-file in backup.extraArgs with its volume in roles.backup" }}
+{{- end }}
 apiVersion: batch/v1
 kind: CronJob
 {{ include "narthex.metadata" (dict "root" $ "name" "backup") }}

@@ -1,5 +1,7 @@
 //! A single process takes samples without credentials only if its receiver is enabled, as Prometheus does.
 
+use std::sync::Once;
+
 use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -18,6 +20,8 @@ pub fn only_with_credentials(routes: Router) -> Router {
         let has_credentials =
             request.extensions().get() == Some(&LoginStatus::User) || request.extensions().get::<TokenName>().is_some();
         if is_receiver && !has_credentials {
+            static LOGGED: Once = Once::new();
+            LOGGED.call_once(|| tracing::warn!("a write is rejected: {}", REJECTION.trim_end()));
             return (StatusCode::SERVICE_UNAVAILABLE, REJECTION).into_response();
         }
         next.run(request).await

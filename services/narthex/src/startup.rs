@@ -215,7 +215,10 @@ impl RunningProcess {
     /// Serves HTTP requests with `router`, behind the tenant guard.
     pub(crate) fn serve_http(&mut self, http: HttpListeners, router: Router) {
         let router = match http.profiles {
-            Some(profiles) => prepared(profiles.fallback_service(router)),
+            Some(profiles) => {
+                log_routes(&router);
+                prepared(profiles.fallback_service(router))
+            }
             None => router,
         };
         log_routes(&router);

@@ -230,6 +230,10 @@ fn wrong_values_are_rejected() -> Result<()> {
         (json!({"bucket": BUCKET, "bucketSecret": "a"}), "either bucket or bucketSecret"),
         (json!({"bucket": BUCKET, "garage": {"enabled": true}}), "set garage.enabled=false"),
         (json!({"backup": {"schedule": "@daily"}}), "either bucketSecret or volumeClaim"),
+        (
+            json!({"tenants": {"enabled": true}, "backup": {"schedule": "@daily", "volumeClaim": "a"}}),
+            "needs an operator",
+        ),
         (json!({"roles": {"store": {"tolerations": "all"}}}), "roles/store/tolerations"),
         (json!({"config": "global: [", "externalLabels": {"a": "b"}}), "config is not valid"),
         (json!({"config": "global: {}", "defaultJobs": {"pods": false}}), "defaultJobs has no effect"),
@@ -272,7 +276,8 @@ fn values_become_flags_that_their_roles_accept() -> Result<()> {
         "bucketSecret": "own", "retention": {"time": "90d", "size": "7GB"}, "blockFormat": "parquet", "blockUpload": true,
         "monitors": true, "monitorFileNamespaces": ["a"], "monitorSelector": "team=shop", "otlp": {"enabled": true},
         "tenants": {"enabled": true}, "ingress": {"authenticates": true, "host": "a.example", "tlsSecret": "a"}, "storeCacheSize": "60GiB",
-        "backup": {"schedule": "@daily", "volumeClaim": "a"}, "extraArgs": {"querier": ["--query.timeout=1m"]},
+        "backup": {"schedule": "@daily", "volumeClaim": "a", "extraArgs": ["--token-file=a"]},
+        "extraArgs": {"querier": ["--query.timeout=1m"], "all": ["--web.enable-remote-write-receiver"]},
     });
     let single = chart.render(&values)?;
     values["replicas"] = json!({"all": 3});

@@ -61,10 +61,14 @@ export async function watchSession(): Promise<void> {
   }
 }
 
+/** What a client without credentials may do with the default tenant. */
+const DEFAULT_RIGHTS = ['read', 'write', 'rules', 'admin', 'upload', 'backup'];
+
 export async function readTenantsStatus(token?: string, tenantHeader?: string): Promise<TenantsStatus> {
   const headers = headersFor('status/tenants', { token, tenantHeader, isOperator: false });
   const response = await send('api/v1/status/tenants', { headers, cache: 'no-store' });
-  return (await readEnvelope<TenantsStatus>(response)).data;
+  const { data } = await readEnvelope<TenantsStatus & { anonymous?: boolean }>(response);
+  return data.anonymous ? { ...data, tenants: [{ name: data.default, rights: DEFAULT_RIGHTS }] } : data;
 }
 
 async function readSession(token: string | undefined, named: string[]): Promise<Session> {

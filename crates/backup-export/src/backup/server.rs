@@ -60,7 +60,8 @@ impl BackupServer {
         if list.anonymous && only.is_none() {
             return Err(Error::Anonymous);
         }
-        let names = list.tenants.iter().map(|tenant| tenant.name.as_str());
+        let names =
+            list.tenants.iter().map(|tenant| tenant.name.as_str()).chain(list.anonymous.then_some(&*list.default));
         let selected = names.filter(|name| only.is_none_or(|only| only.as_str() == *name));
         let stored = |name: &str| TenantId::new(if name == list.default { TenantId::ANONYMOUS } else { name });
         let tenants: Vec<TenantId> = selected.filter_map(stored).collect();

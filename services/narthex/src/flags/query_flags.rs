@@ -30,7 +30,8 @@ pub(crate) struct ApiFlags {
     #[arg(long = "web.enable-admin-api")]
     pub(crate) enable_admin_api: bool,
     /// Accept remote write and pushed text without credentials. Nodes of a cluster always do.
-    #[arg(long = "web.enable-remote-write-receiver")]
+    // The chart sets it, and its `extraArgs` may repeat it.
+    #[arg(long = "web.enable-remote-write-receiver", overrides_with = "enable_remote_write_receiver")]
     pub(crate) enable_remote_write_receiver: bool,
     /// Size of the results cache for range queries; 0 disables it. Defaults to 256MiB, or less if memory is small.
     #[arg(long = "query.cache-size", value_name = "SIZE", value_parser = byte_size)]

@@ -23,13 +23,14 @@ const SECURITY: &str = include_str!("../../../../docs/operate/security.md");
 const PERMISSIONS: [&str; 6] = ["read", "write", "rules", "admin", "upload", "backup"];
 const OTLP: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 /// Each role accepts them.
-const FLAGS: [&str; 7] = [
+const FLAGS: [&str; 8] = [
     "--log.level=debug",
     "--web.enable-admin-api",
     "--web.enable-backup-api",
     "--web.enable-block-upload",
     "--web.enable-lifecycle",
     "--web.enable-otlp-receiver",
+    "--web.enable-pprof",
     "--web.enable-rules-api",
 ];
 
@@ -49,6 +50,7 @@ enum Caller {
 enum Mode {
     /// Neither tenants nor users.
     Plain,
+    Users,
     Tenants,
     TenantsAndUsers,
 }
@@ -58,16 +60,20 @@ impl Mode {
         let operator = match self {
             Mode::Plain => Vec::new(),
             Mode::Tenants => vec![bearer(operator::TOKEN)],
-            Mode::TenantsAndUsers => vec![("Authorization", ALICE.to_owned())],
+            Mode::Users | Mode::TenantsAndUsers => vec![("Authorization", ALICE.to_owned())],
         };
         let page = [operator.clone(), vec![("Origin", "https://other.example".to_owned())]].concat();
         let mut all = vec![(Caller::Anonymous, Vec::new()), (Caller::ForeignPage, page)];
-        if self != Mode::Plain {
+        if self.has_tenants() {
             all.extend(PERMISSIONS.map(|right| (Caller::Token(right), vec![bearer(right)])));
             all.push((Caller::OtherTenant, vec![bearer("b"), ("X-Scope-OrgID", "a".to_owned())]));
-            all.push((Caller::Operator, operator));
         }
+        all.push((Caller::Operator, operator));
         all
+    }
+
+    fn has_tenants(self) -> bool {
+        matches!(self, Mode::Tenants | Mode::TenantsAndUsers)
     }
 
     fn flags(self, folder: &Path) -> Result<Vec<String>> {
@@ -80,10 +86,10 @@ impl Mode {
         std::fs::write(folder.join("tenants.yml"), format!("enabled: true\n{}\n{tenants}\n", operator::ENTRY))?;
         std::fs::write(folder.join("web.yml"), USERS)?;
         let mut flags = FLAGS.map(str::to_owned).to_vec();
-        if self != Mode::Plain {
+        if self.has_tenants() {
             flags.push(format!("--tenants.file={}", folder.join("tenants.yml").display()));
         }
-        if self == Mode::TenantsAndUsers {
+        if matches!(self, Mode::Users | Mode::TenantsAndUsers) {
             flags.push(format!("--web.config.file={}", folder.join("web.yml").display()));
             flags.push("--web.public-probes".to_owned());
         }
@@ -125,6 +131,7 @@ impl Row {
             (Caller::Operator, _) | (Caller::Anonymous, Mode::Plain) => true,
             (Caller::Anonymous, Mode::Tenants) => self.without_token != "no",
             (Caller::Anonymous, Mode::TenantsAndUsers) => self.without_token.starts_with("yes, even with users"),
+            (Caller::Anonymous, Mode::Users) => self.without_token.ends_with("public probes"),
             (Caller::Token(right), _) => is_open || self.needs.contains(&format!("`{right}`")),
             (Caller::OtherTenant, _) if is_open => return None,
             (Caller::OtherTenant, _) => false,
@@ -137,9 +144,7 @@ fn status(address: &str, method: &str, target: &str, headers: &Headers) -> Resul
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     let headers = String::from_iter(headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")));
-    let head = format!(
-        "{method} {target} HTTP/1.1\r\nHost: {address}\r\nAccept: text/html\r\nContent-Length: 0\r\n{headers}\r\n"
-    );
+    let head = format!("{method} {target} HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n{headers}\r\n");
     stream.write_all(head.as_bytes())?;
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line)?;
@@ -163,7 +168,11 @@ fn check_http(name: &str, address: &str, log: &str, mode: Mode) -> Result<()> {
                     if expected && route == "/-/quit" {
                         continue;
                     }
-                    let status = status(address, method, &path_of(&route, "x"), &headers)?;
+                    let page = (row.routes == "the web UI").then(|| ("Accept", "text/html".to_owned()));
+                    let headers = Vec::from_iter(headers.into_iter().chain(page));
+                    // A profile would take 30 seconds.
+                    let query = if route.starts_with("/debug/") { "?seconds=x" } else { "" };
+                    let status = status(address, method, &(path_of(&route, "x") + query), &headers)?;
                     if matches!(status, 401 | 403) == expected {
                         failures.push(format!("{method} {route}: {caller:?} gets {status}"));
                     }
@@ -204,7 +213,7 @@ fn ports_of(process: u32) -> Result<BTreeSet<u16>> {
 
 #[test]
 fn one_process_admits_the_callers_of_the_table_on_every_port() -> Result<()> {
-    for mode in [Mode::Plain, Mode::Tenants, Mode::TenantsAndUsers] {
+    for mode in [Mode::Plain, Mode::Users, Mode::Tenants, Mode::TenantsAndUsers] {
         let folder = tempfile::tempdir()?;
         let [store_api, otlp] = [free_address()?, free_address()?];
         let mut setup = Setup::narthex(folder.path())?;
@@ -240,6 +249,13 @@ fn every_role_admits_the_callers_of_the_table() -> Result<()> {
             Ok((cluster.data_of(&name, "/api/v1/status/tenants")?["enabled"] == true).then_some(()))
         })?;
         check_http(&name, cluster.http(&name), &cluster.log(&name), Mode::Tenants)?;
+        #[cfg(target_os = "linux")]
+        {
+            let ports = ports_of(cluster.process(&name)?.id())?;
+            let known = [cluster.http(&name), cluster.grpc(&name)];
+            let is_known = |port: &u16| known.iter().any(|address| address.ends_with(&format!(":{port}")));
+            ensure!(ports.iter().all(is_known), "{name} listens on {ports:?}, beside {known:?}");
+        }
     }
     Ok(())
 }
@@ -259,6 +275,11 @@ fn a_single_process_takes_samples_only_with_credentials_or_the_flag() -> Result<
         ensure!(!is_open(&setup, target, Vec::new())?, "{target} is open");
         ensure!(is_open(&setup, target, vec![bearer("write")])?, "{target} rejects a token");
     }
+    server.stop()?;
+    let mut with_users = setup.clone();
+    with_users.flags = Mode::Users.flags(folder.path())?;
+    let server = with_users.start()?;
+    ensure!(is_open(&setup, "/api/v1/write", vec![("Authorization", ALICE.to_owned())])?, "a password is rejected");
     server.stop()?;
     let _server = setup.clone().with_flag("--enable-feature=remote-write-receiver").start()?;
     ensure!(is_open(&setup, "/api/v1/write", Vec::new())?, "the feature flag of Prometheus 2 has no effect");
