@@ -151,6 +151,7 @@ fn add_block(plan: &WritePlan, path: &Path, classifier: &mut Classifier<'_>) -> 
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     };
     let mut result = Ok(());
     block.select(&request, &mut |batch| {

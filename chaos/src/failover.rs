@@ -68,6 +68,11 @@ impl Fault {
     fn breaks_link(self) -> bool {
         matches!(self, Fault::LinkToNext | Fault::LinkFromNext | Fault::Link)
     }
+
+    /// Queries may mix scrapes whose write takes over a second, or whose nodes disagree about the time.
+    fn may_mix_scrapes(self) -> bool {
+        matches!(self, Fault::Freeze | Fault::CutOff | Fault::HungDisk | Fault::HungWals | Fault::ClockStep)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -123,13 +128,16 @@ impl Scenario {
         let mut nodes = Nodes::start(self, binary, folder, &workload)?;
         workload.start_pushing(Side::Reference, vec![reference_address.clone()]);
         workload.start_pushing(Side::Subject, nodes.addresses_of("distributor"));
+        workload.start_comparing(nodes.addresses_of("querier"));
         // Rates need two scrapes, and the alerts over recorded rates two evaluations.
         sleep_ms(2 * self.scrape_interval_ms + 2 * EVALUATION_INTERVAL_MS + self.query_offset_ms);
 
         let began_ms = now_ms();
+        let mut mixed_ms = workload.take_mixed();
         for step in &self.steps {
             nodes.perform(step).with_context(|| format!("{step:?}"))?;
             sleep(RECOVERY_DURATION);
+            mixed_ms.extend(workload.take_mixed().into_iter().filter(|_| !step.fault.may_mix_scrapes()));
         }
         // The rules see the last fault a query offset later.
         sleep_ms(self.query_offset_ms);
@@ -151,6 +159,7 @@ impl Scenario {
             ended_ms,
             subject: observe(Side::Subject, &nodes.addresses_of("querier")[0])?,
             reference: observe(Side::Reference, &reference_address)?,
+            mixed_ms: [mixed_ms, workload.take_mixed()].concat(),
             longest_stall: workload.longest_stall(),
         })
     }

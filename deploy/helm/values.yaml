@@ -98,7 +98,7 @@ garage:
   resources: {requests: {cpu: 40m, memory: 128Mi}, limits: {memory: 1Gi}}
 
 retention:
-  # Time-based retention, such as 90d; 0s is unlimited. A cluster needs at least 2d. Empty: 15d, or unlimited with `cluster`.
+  # Time-based retention, such as 90d; 0s is unlimited. A cluster needs at least 2d. Empty: 15d, or unlimited with a bucket.
   time: ""
   # Size-based retention, such as 400GB; 0B is unlimited. Empty: 80 % of `storage`, or unlimited with object storage.
   size: ""

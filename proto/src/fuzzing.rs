@@ -40,7 +40,15 @@ pub fn messages() -> Vec<(&'static str, Vec<u8>)> {
     let binary = || Some(v1::Program { version: "2.0.0".into(), features: 1 });
     let node = || Some(v1::Node { name: "n".into(), incarnation: 9, address: "h:2".into(), program: binary() });
     let to = || Some(v1::Recipient { cluster: "c".into(), node: "n".into(), incarnation: 9 });
-    let push = v1::PushRequest { to: to(), group: 3, generation: 4, entry_crc32c: 5, entry: frame(), batch: frame() };
+    let push = v1::PushRequest {
+        to: to(),
+        group: 3,
+        generation: 4,
+        entry_crc32c: 5,
+        entry: frame(),
+        batch: frame(),
+        visible_from_ms: 6,
+    };
     let member = Some(v1::MemberStatus { group: 1, behind: 7, copies_from: "m".into(), ..Default::default() });
     let ingester = Some(v1::IngesterStatus { stays_spare: true, member, ..Default::default() });
     let roles = vec!["ingester".into()];

@@ -70,6 +70,7 @@ fn select(selector: &str, expected: u64, times: u64) {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     };
     for _ in 0..times {
         let mut selection = head.select(&request, Order::Id).expect("there is no limit");

@@ -25,6 +25,8 @@ pub struct History {
     pub ended_ms: i64,
     pub subject: Observations,
     pub reference: Observations,
+    /// When a response of the subject without a warning has mixed two scrapes.
+    pub mixed_ms: Vec<i64>,
     pub longest_stall: Duration,
 }
 
@@ -50,6 +52,10 @@ impl History {
         let stall_ms = if self.scenario.has(Fault::HungWals) { FAULT_DURATION.as_millis() as i64 } else { 0 };
         let checks = [
             ("lost scrapes", self.lost_scrapes()),
+            (
+                "responses that mix two scrapes",
+                self.mixed_ms.iter().map(|at| format!("at {} ms", at - self.began_ms)).collect(),
+            ),
             ("wrong recorded samples", self.wrong_recorded_samples()),
             (
                 "missing or late notifications",

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use harness::{Client, now_ms};
+use rig::api;
 use rig::write::{self, Series};
 use serde_json::{Value, json};
 
@@ -21,6 +22,7 @@ const PUSHED_SERIES: i64 = 6;
 const PUSH_INTERVAL: Duration = Duration::from_secs(5);
 /// The sender tries the next node after this time, as a load balancer would.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(2);
+const COMPARE_INTERVAL: Duration = Duration::from_millis(100);
 const STALL_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +44,10 @@ struct Shared {
     /// By side.
     notifications: Mutex<[Vec<Notification>; 2]>,
     longest_stall: Mutex<Duration>,
+    /// When a query has mixed two scrapes.
+    mixed_ms: Mutex<Vec<i64>>,
+    /// The instance and time of each scrape of both sides.
+    scrapes: Mutex<Vec<(String, i64)>>,
 }
 
 impl Workload {
@@ -55,6 +61,8 @@ impl Workload {
             scenario: scenario.clone(),
             notifications: Mutex::default(),
             longest_stall: Mutex::default(),
+            mixed_ms: Mutex::default(),
+            scrapes: Mutex::default(),
         });
         let served = shared.clone();
         let server = Server::start(Arc::new(move |request: &Request| {
@@ -129,6 +137,30 @@ impl Workload {
         });
     }
 
+    /// Lets these nodes in turn compare two metrics that are equal in each scrape.
+    pub(super) fn start_comparing(&self, addresses: Vec<String>) {
+        let shared = Arc::downgrade(&self.shared);
+        spawn(move || {
+            for address in addresses.iter().cycle() {
+                let found =
+                    api::query(&mut Client::new(address, PUSH_TIMEOUT), "seconds_total != seconds_copy", now_ms());
+                let Some(shared) = shared.upgrade() else { return };
+                let complete = found.iter().filter(|found| found.annotations.is_empty());
+                let mut mixed = complete.flat_map(|found| found.result.series());
+                if mixed.any(|series| !shared.was_scraped_twice(&series.labels["instance"])) {
+                    shared.mixed_ms.lock().unwrap_or_else(PoisonError::into_inner).push(now_ms());
+                }
+                drop(shared);
+                sleep(COMPARE_INTERVAL);
+            }
+        });
+    }
+
+    /// The times at which a query has mixed two scrapes, since the last call.
+    pub(super) fn take_mixed(&self) -> Vec<i64> {
+        std::mem::take(&mut self.shared.mixed_ms.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     pub(super) fn notifications(&self, side: Side) -> Vec<Notification> {
         self.shared.notifications.lock().unwrap_or_else(PoisonError::into_inner)[side as usize].clone()
     }
@@ -142,16 +174,26 @@ impl Workload {
 impl Shared {
     fn respond(&self, request: &Request) -> Result<Reply> {
         if let Some(number) = request.path.strip_prefix("/metrics/") {
+            self.scrapes.lock().unwrap_or_else(PoisonError::into_inner).push((format!("t{number}"), now_ms()));
             let seconds = now_ms() as f64 / 1000.0;
             return Ok(Reply::text(
                 200,
-                &format!("seconds_total {seconds}\nbroken {}\n", self.broken(number.parse()?)),
+                &format!("seconds_total {seconds}\nseconds_copy {seconds}\nbroken {}\n", self.broken(number.parse()?)),
             ));
         }
         let side = if request.path.starts_with("/Subject/") { Side::Subject } else { Side::Reference };
         let notifications = parse_notifications(&request.body)?;
         self.notifications.lock().unwrap_or_else(PoisonError::into_inner)[side as usize].extend(notifications);
         Ok(Reply::text(200, ""))
+    }
+
+    /// Whether the subject has just covered a tick that the owner has scraped too. The promise leaves that out.
+    fn was_scraped_twice(&self, instance: &str) -> bool {
+        let since_ms = now_ms() - self.scenario.scrape_interval_ms / 2;
+        let scrapes = self.scrapes.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = scrapes.iter().rev().take_while(|(_, at_ms)| *at_ms >= since_ms);
+        // One is the reference's.
+        recent.filter(|(scraped, _)| scraped == instance).count() > 2
     }
 
     /// Alternates between 1 and 0, at another time for each target.

@@ -21,7 +21,7 @@ use crate::digests::{DigestScope, Digests};
 use crate::metrics::{ConfigBlockLabels, ReloadMetrics};
 use crate::objects::RejectedObjects;
 use crate::problems::{RELOAD_FAILED, long_window, problems};
-use crate::support::unsupported;
+use crate::support::{check_supported, unsupported};
 use crate::triggers::Fingerprint;
 use crate::{ConfigPeers, ConfigSource, ReloadCause, Reloaders, SupportedParts};
 
@@ -256,6 +256,10 @@ impl ActiveConfig {
 
     /// Applies a configuration completely, or on an error not at all.
     async fn apply(&self, reloaders: &Reloaders, config: Arc<Config>) -> Result<(), ReloadError> {
+        check_supported(&config, &httpclient::EnvironmentProxy::default()).map_err(|cause| ReloadError::Rejected {
+            reloader: "configuration",
+            cause: config.mask.apply(&cause.to_string()).into(),
+        })?;
         let objects = self.objects();
         let mut commits = Vec::new();
         for (name, reloader) in &reloaders.0 {
@@ -310,15 +314,9 @@ impl ActiveConfig {
         // Skip `remote_write`: in a cluster, the ingesters do the sending.
         for block in unsupported(config, self.supported).into_iter().filter(|block| block.block != "remote_write") {
             self.metrics.unsupported.get_or_create(&ConfigBlockLabels { block: block.block.clone() }).set(1);
-            let jobs = (!block.jobs.is_empty()).then(|| block.jobs.join(", "));
-            warn!(block = block.block, jobs, "this part of the configuration is not supported yet and does nothing");
-            let of_jobs = jobs.map(|jobs| format!(" (jobs: {jobs})")).unwrap_or_default();
-            let text = format!("Configuration block {}{of_jobs} is not supported yet and does nothing.", block.block);
-            // Without its service discovery mechanism, a job lacks targets, and alerts lack an Alertmanager.
-            texts.push(match block.block.ends_with("_sd_configs") {
-                true => (Severity::Warning, format!("{text} List its targets by http_sd_configs or file_sd_configs.")),
-                false => (Severity::Info, text),
-            });
+            warn!(block = block.block, "this part of the configuration is not supported yet and does nothing");
+            let text = format!("Configuration block {} is not supported yet and does nothing.", block.block);
+            texts.push((Severity::Info, text));
         }
         if config.storage.max_exemplars != self.exemplars_max {
             let block = "storage.exemplars.max_exemplars";

@@ -20,4 +20,4 @@ pub use active::{ActiveConfig, LastReload, Notice, ReloadError};
 pub use peers::{ConfigPeers, ReloadService};
 pub use reloader::{ReloadCause, ReloadCommit, ReloadReport, Reloader, Reloaders};
 pub use source::{ConfigSource, files};
-pub use support::{SupportedParts, UnusableBlock, check_clients, check_remote_write, unsupported};
+pub use support::{SupportedParts, UnusableBlock, check_clients, check_supported, unsupported};

@@ -5,24 +5,27 @@ use httpclient::{Client, EnvironmentProxy};
 
 use crate::ReloadCause;
 
-/// The remote write authentication method that Narthex does not support.
-const UNSUPPORTED_CREDENTIALS: &str = "azuread.certificate";
-
 /// A block that Prometheus accepts and Narthex cannot use.
 #[derive(Debug, thiserror::Error)]
 pub enum UnusableBlock {
-    #[error(
-        "remote_write: {0} is not supported. Let the entry send to a proxy that adds these credentials, or remove it"
-    )]
-    Credentials(&'static str),
+    #[error("{0} is not supported. Send through a proxy that adds these credentials, or remove the entry")]
+    Credentials(String),
+    #[error("{0} is not supported. List the targets by http_sd_configs or file_sd_configs, or remove the entry")]
+    Discovery(String),
     #[error("{block}: {cause}")]
     Client { block: String, cause: ReloadCause },
 }
 
-/// Returns an error if a `remote_write` entry is unusable. The server starts despite such entries.
-pub fn check_remote_write(config: &Config, proxies: &EnvironmentProxy) -> Result<(), UnusableBlock> {
-    if config.unsupported.iter().any(|u| u.block.strip_prefix("remote_write.") == Some(UNSUPPORTED_CREDENTIALS)) {
-        return Err(UnusableBlock::Credentials(UNSUPPORTED_CREDENTIALS));
+/// Rejects the unsupported blocks without which targets, alerts or samples would be lost. The others only tune Prometheus.
+pub fn check_supported(config: &Config, proxies: &EnvironmentProxy) -> Result<(), UnusableBlock> {
+    for UnsupportedBlock { block, jobs } in &config.unsupported {
+        if block.ends_with("_sd_configs") {
+            let of_jobs = if jobs.is_empty() { String::new() } else { format!(" (jobs: {})", jobs.join(", ")) };
+            return Err(UnusableBlock::Discovery(format!("{block}{of_jobs}")));
+        }
+        if block == "remote_write.azuread.certificate" {
+            return Err(UnusableBlock::Credentials(block.clone()));
+        }
     }
     for entry in &config.remote_write {
         check_client(format!("remote_write to {}", entry.url), &entry.http_client, proxies)?;
@@ -81,13 +84,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_that_cannot_be_sent_to_is_named() {
+    fn a_destination_that_cannot_be_sent_to_is_named() {
         for (entry, expected) in [
             ("sigv4: {region: r}", ""),
             ("google_iam: {credentials_file: f}", ""),
             (
                 "azuread: {certificate: {client_id: 00000000000000000000000000000000, tenant_id: t, certificate_path: f}}",
-                "remote_write: azuread.certificate is not supported",
+                "remote_write.azuread.certificate is not supported",
             ),
             ("proxy_url: 'socks4://p'", "remote_write to http://a: only proxies with an http"),
             ("oauth2: {client_id: i, client_secret: s, token_url: 'http://t'}", ""),
@@ -95,10 +98,8 @@ mod tests {
         ] {
             let text = format!("remote_write: [{{url: 'http://a', {entry}}}]");
             let config = config::parse(&text, "", &Defaults::default(), &|_| None).unwrap();
-            let rejected = check_remote_write(&config, &EnvironmentProxy::default())
-                .err()
-                .map(|e| e.to_string())
-                .unwrap_or_default();
+            let rejected =
+                check_supported(&config, &EnvironmentProxy::default()).err().map(|e| e.to_string()).unwrap_or_default();
             assert!(check_clients(&config, &EnvironmentProxy::default()).is_ok(), "{entry}");
             assert!(
                 rejected.starts_with(expected) && rejected.is_empty() == expected.is_empty(),

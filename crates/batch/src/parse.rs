@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use model::varint::take_uvarint;
-use model::{PackedLabels, PartitionId, SeriesId, TenantId};
+use model::{PackedLabels, PartitionId, SeriesId, TenantId, TimestampMs};
 
 use crate::floats::FloatColumn;
 use crate::histogram::HistogramIter;
@@ -40,6 +40,7 @@ pub struct Batch {
     mint: i64,
     maxt: i64,
     sample_count: usize,
+    visible_from: Option<TimestampMs>,
     /// The compact form up to its ids, which is the same for all replicas and their WALs. `None` if the batch has no
     /// compact form.
     pub(crate) compact_front: Arc<OnceLock<Option<Box<[u8]>>>>,
@@ -99,6 +100,17 @@ impl<'a> BatchCursor<'a> {
 }
 
 impl Batch {
+    /// Set for scrapes: queries that begin earlier do not see the samples. It is no part of the bytes, so it travels in
+    /// the fields of a call, and does not outlast a restart.
+    pub fn visible_from(&self) -> Option<TimestampMs> {
+        self.visible_from
+    }
+
+    #[must_use]
+    pub fn with_visible_from(self, visible_from: Option<TimestampMs>) -> Batch {
+        Batch { visible_from, ..self }
+    }
+
     /// Parses and checks a batch.
     pub fn parse(bytes: Bytes) -> Result<Batch, ParseError> {
         if bytes.len() > BATCH_BYTES_MAX {
@@ -120,6 +132,7 @@ impl Batch {
             mint: i64::MAX,
             maxt: i64::MIN,
             sample_count: 0,
+            visible_from: None,
             bytes: bytes.clone(),
             compact_front: Arc::default(),
         };

@@ -90,6 +90,7 @@ fn query_everything(block: &Block) {
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         };
         errors.extend(block.select(&request, &mut |_| ControlFlow::Continue(())).err());
         let sets = [matchers];

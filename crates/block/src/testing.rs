@@ -127,6 +127,7 @@ pub(crate) fn request(matchers: Vec<Matcher>) -> SelectRequest {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 

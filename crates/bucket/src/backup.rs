@@ -59,6 +59,9 @@ pub struct TenantContents {
     /// Warnings about blocks of other systems, which are not in `blocks`.
     #[serde(default)]
     pub foreign: Vec<String>,
+    /// How long it takes until all nodes read an uploaded block.
+    #[serde(default)]
+    pub spreads_within_ms: u64,
 }
 
 impl TenantContents {

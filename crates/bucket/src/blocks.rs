@@ -3,14 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use block::{Block, BlockMeta, ReadCache, ReadError};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
-use model::{Clock, DurationMs, TenantId, TimeRange, TimestampMs};
+use model::{Clock, TenantId, TimeRange, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use storage::{
     ImportedBlock, ImportedBlocks, LabelQuery, LabelQueryResult, Missing, Queryable, SelectError, SelectRequest,
@@ -43,9 +42,6 @@ const OPEN_BLOCK_BYTES_MIN: u64 = 1 << 16;
 const OPENING_LOCKS: usize = 1024;
 /// How long a query without a deadline waits for a block to be opened.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Samples up to this age are assumed to be in the head.
-const RECENT: DurationMs = DurationMs::hours(1);
-
 type Item = Result<SeriesBatch, SelectError>;
 
 /// All blocks of a bucket. Clones share their state.
@@ -68,7 +64,7 @@ struct Inner {
     refreshing: tokio::sync::Mutex<FolderSearch>,
     /// Whether a refresh has completed.
     is_refreshed: watch::Sender<bool>,
-    head_clock: OnceLock<Clock>,
+    head_start: OnceLock<Clock>,
 }
 
 /// The folders of other systems that were last searched for blocks, and the refreshes since.
@@ -105,14 +101,14 @@ impl Blocks {
             readers: Arc::new(BlockReaders::new(THREADS_MAX)),
             refreshing: tokio::sync::Mutex::default(),
             is_refreshed: watch::Sender::new(false),
-            head_clock: OnceLock::new(),
+            head_start: OnceLock::new(),
         }))
     }
 
-    /// Declares that queries also read a head. A query of recent samples then has no outage while blocks are
-    /// unavailable.
-    pub fn serve_beside_head(&self, clock: Clock) {
-        self.0.head_clock.get_or_init(|| clock);
+    /// Declares that queries also read a head, which has all samples from `start` on that were not imported. A bucket
+    /// that could not be listed then fails no query of that time.
+    pub fn serve_beside_head(&self, start: Clock) {
+        self.0.head_start.get_or_init(|| start);
     }
 
     pub fn bucket(&self) -> &Bucket {
@@ -284,6 +280,12 @@ impl Blocks {
         self.unread_samples(tenant, range).to_vec()
     }
 
+    fn unread_and_foreign(&self, tenant: &TenantId, range: TimeRange) -> Missing {
+        let missing = self.unread_samples(tenant, range);
+        self.foreign(tenant, range).into_iter().for_each(|warning| missing.add_permanent(warning));
+        missing
+    }
+
     fn unread_samples(&self, tenant: &TenantId, range: TimeRange) -> Missing {
         if let Some(warnings) = self.0.bucket.binding_warnings(range) {
             return warnings.iter().copied().collect();
@@ -291,7 +293,11 @@ impl Blocks {
         let tenancy = self.0.bucket.tenancy();
         let known = self.0.known.read();
         if !known.is_listed() && (self.0.bucket.is_remote() || self.0.bucket.binding.is_some()) {
-            return Missing::from_iter(["the bucket could not be listed yet, the samples of its blocks are missing"]);
+            let is_in_head = self.0.head_start.get().is_some_and(|start| range.mint >= start());
+            let add = if is_in_head { Missing::add_permanent } else { Missing::add };
+            let missing = Missing::new();
+            add(&missing, "the bucket could not be listed yet, the samples of its blocks are missing".to_owned());
+            return missing;
         }
         known.missing(tenant, range, tenancy)
     }
@@ -378,12 +384,6 @@ impl Blocks {
         }
     }
 
-    /// Whether no source serves the range: the head does not cover it, and none of the `wanted` blocks is open.
-    fn is_unserved(&self, range: TimeRange, wanted: &[Arc<BlockMeta>]) -> bool {
-        self.0.head_clock.get().is_none_or(|clock| range.maxt <= clock() - RECENT)
-            && wanted.iter().all(|meta| self.opened(meta.ulid).is_none())
-    }
-
     /// The series of one block. If it cannot be opened, the stream is empty and `missing` names it.
     fn stream(&self, meta: Arc<BlockMeta>, request: SelectRequest, missing: &Missing) -> BoxStream<'static, Item> {
         let this = self.clone();
@@ -416,8 +416,7 @@ impl Blocks {
     fn labels(&self, query: LabelQuery, read: LabelRead) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let this = self.clone();
         async move {
-            let mut warnings: BTreeSet<String> = this.missing(&query.tenant, query.range).into_iter().collect();
-            warnings.extend(this.foreign(&query.tenant, query.range));
+            let missing = this.unread_and_foreign(&query.tenant, query.range);
             let wanted = this.0.known.read().wanted(&query.tenant, query.range);
             let query = Arc::new(query);
             let mut values = BTreeSet::new();
@@ -427,10 +426,10 @@ impl Blocks {
             while let Some(response) = responses.next().await {
                 match response {
                     Ok(found) => values.extend(found),
-                    Err(warning) => drop(warnings.insert(warning)),
+                    Err(warning) => missing.add(warning),
                 }
             }
-            Ok(LabelQueryResult { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })
+            Ok(LabelQueryResult { values: values.into_iter().collect(), missing })
         }
         .boxed()
     }
@@ -475,25 +474,15 @@ impl Queryable for Blocks {
     fn select(&self, request: SelectRequest) -> Selection {
         // If a block turns out to be corrupt while it is read, this query fails; the next one lists the block as
         // missing.
-        let missing = self.unread_samples(&request.tenant, request.range);
-        self.foreign(&request.tenant, request.range).into_iter().for_each(|warning| missing.add_permanent(warning));
+        let missing = self.unread_and_foreign(&request.tenant, request.range);
         let wanted = self.to_read(&request.tenant, request.range);
-        let streams = wanted.iter().map(|meta| self.stream(meta.clone(), request.clone(), &missing)).collect();
-        let this = self.clone();
-        let reported = missing.clone();
-        let range = request.range;
-        let end = futures::stream::poll_fn(move |_| {
-            if !reported.temporary().is_empty() && this.is_unserved(range, &wanted) {
-                reported.mark_outage();
-            }
-            Poll::<Option<Item>>::Ready(None)
-        });
-        Selection::new(merged(streams).chain(end).boxed(), missing)
+        let streams = wanted.into_iter().map(|meta| self.stream(meta, request.clone(), &missing)).collect();
+        Selection::new(merged(streams), missing)
     }
 
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
         let RevisionRequest { tenant, range, .. } = request;
-        let is_complete = self.missing(tenant, *range).is_empty() && self.foreign(tenant, *range).is_empty();
+        let is_complete = self.unread_and_foreign(tenant, *range).is_empty();
         self.to_read(tenant, *range);
         let revision = Revision { parts: self.0.seen.parts(tenant, *range), ..Revision::default() };
         futures::future::ready(is_complete.then_some(revision)).boxed()

@@ -192,6 +192,7 @@ fn everything(series_max: usize) -> SelectRequest {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 
@@ -412,27 +413,6 @@ async fn a_corrupt_block_stays_unreadable_while_others_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_outage_is_when_neither_a_block_nor_the_head_answers() {
-    let folder = tempfile::tempdir().unwrap();
-    let bucket = Bucket::local(folder.path()).unwrap();
-    let index = folder.path().join(put(&bucket, 0, "a").await.to_string()).join("index");
-    put(&bucket, HOURS_2, "b").await;
-    std::fs::remove_file(&index).unwrap();
-    std::fs::create_dir(&index).unwrap();
-    for (maxt, now, expected) in [(1, 9, true), (2, 9, false), (1, 1, false)] {
-        let blocks = Blocks::new(bucket.clone());
-        blocks.serve_beside_head(Arc::new(move || TimestampMs(now * HOURS_2)));
-        blocks.refresh().await.unwrap();
-        let range = TimeRange::new(TimestampMs(0), TimestampMs(maxt * HOURS_2));
-        let mut selection = blocks.select(SelectRequest { range, ..everything(9) });
-        while selection.next().await.is_some() {}
-        let missing = storage::Missing::new();
-        selection.copy_missing(&missing);
-        assert_eq!((missing.temporary().len(), missing.is_outage()), (1, expected), "{maxt}, {now}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_block_that_could_not_be_opened_for_a_moment_comes_back() {
     let folder = tempfile::tempdir().unwrap();
     let bucket = Bucket::local(folder.path()).unwrap();
@@ -520,7 +500,7 @@ async fn a_listed_block_that_is_not_open_is_reported_as_missing() {
         );
         tokio::task::yield_now().await;
     }
-    assert_eq!(blocks.label_names(every_label()).await.unwrap().warnings, named);
+    assert_eq!(blocks.label_names(every_label()).await.unwrap().missing.to_vec(), named);
     store.holds.send_replace(false);
     refresh.await.unwrap().unwrap();
     assert_eq!(missing(&blocks), Vec::<String>::new());
@@ -663,6 +643,7 @@ async fn blocks_in_a_folder_of_mimir_cause_a_warning_that_fails_no_rule() {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     };
     blocks.select(request).copy_missing(&missing);
     assert!(missing.to_vec()[0].starts_with(&format!("blocks such as team-a/{ulid} are not read")), "{missing:?}");

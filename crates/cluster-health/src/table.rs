@@ -133,7 +133,6 @@ pub(crate) fn effects(problem: &Problem) -> &'static [(ClusterService, ServiceHe
         | ConversionStopped
         | DeletionNotErased
         | DeletionWaits
-        | DeletionsOfOtherSystems
         | DirectoryPutBack
         | FlagWithoutEffect
         | HomeFull

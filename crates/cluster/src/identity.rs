@@ -7,22 +7,6 @@ use std::net::IpAddr;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClusterId(pub u128);
 
-impl ClusterId {
-    /// The low bits of the id of a cluster that all-in-one nodes have founded. So every copy of the map records that
-    /// fact, in a format that all versions read.
-    const ALL_IN_ONE: u128 = 0xa11a_11a1_1a11;
-    const ORIGIN_MASK: u128 = (1 << 48) - 1;
-
-    /// Creates the id of a cluster that all-in-one nodes found.
-    pub fn new_all_in_one(random: u128) -> ClusterId {
-        ClusterId(random & !ClusterId::ORIGIN_MASK | ClusterId::ALL_IN_ONE)
-    }
-
-    pub fn is_all_in_one(self) -> bool {
-        self.0 & ClusterId::ORIGIN_MASK == ClusterId::ALL_IN_ONE
-    }
-}
-
 impl fmt::Debug for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

@@ -21,11 +21,12 @@ use crate::{Error, RECIPIENT_HEADER, Receiver, SERVICE, TENANT_HEADER};
 const STATUS_ROUTES: [&str; 2] = ["/api/v1/status/removals", "/api/v1/status/retention"];
 const END_WAIT_ROUTE: &str = "/api/v1/admin/removals/now";
 const UPLOAD_ROUTES: [&str; 1] = ["/api/v1/upload/{*rest}"];
-const BACKUP_ROUTES: [&str; 6] = [
+const BACKUP_ROUTES: [&str; 7] = [
     "/api/v1/backup",
     "/api/v1/backup/blocks/{block}",
     "/api/v1/backup/blocks/{block}/{*path}",
     "/api/v1/backup/emptied/{block}",
+    "/api/v1/admin/losses",
     "/api/v1/backup/complete",
     "/api/v1/status/tenants/unlisted",
 ];

@@ -226,6 +226,7 @@ impl ControlPlane for Control {
             self.problems.record_flags(&sender.replica.node, request.flags);
             self.problems.record_work(&sender.replica.node, request.work);
             self.leader.with_loads(|loads| loads.on_report(&sender.replica.node, &request.load));
+            self.leader.on_sources(&sender.replica.node, request.reads_other_systems);
             let wanted = Features::from_bits(request.wanted_features);
             self.leader.on_demand(&sender.replica.node, wanted);
             self.tenants_files

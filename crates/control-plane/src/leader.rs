@@ -54,7 +54,6 @@ pub(crate) struct ClusterSettings {
     pub(crate) partition_count: u32,
     pub(crate) replication_factor: u8,
     pub(crate) bootstrap_ingesters: u32,
-    pub(crate) has_all_roles: bool,
 }
 
 /// Why a request failed.
@@ -295,10 +294,8 @@ impl Leader {
             tracing::debug!(%error, "a change of voters is not finished yet");
         }
         if self.map().cluster().is_none() {
-            let ClusterSettings { partition_count, replication_factor, bootstrap_ingesters, has_all_roles } =
-                self.settings;
-            let cluster =
-                if has_all_roles { ClusterId::new_all_in_one(rand::random()) } else { ClusterId(rand::random()) };
+            let ClusterSettings { partition_count, replication_factor, bootstrap_ingesters } = self.settings;
+            let cluster = ClusterId(rand::random());
             self.propose(ClusterCommand::CreateCluster {
                 cluster,
                 partition_count,

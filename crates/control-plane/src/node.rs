@@ -108,7 +108,6 @@ impl ControlPlaneNode {
             partition_count: config.partition_count,
             replication_factor: config.replication_factor,
             bootstrap_ingesters: config.bootstrap_ingesters,
-            has_all_roles: config.has_all_roles,
         };
         let leader = Arc::new(Leader::new(
             node.clone(),

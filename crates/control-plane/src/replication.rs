@@ -24,6 +24,7 @@ pub(crate) struct ReplicationReports {
     ingesters: BTreeMap<NodeId, (Incarnation, v1::IngesterStatus)>,
     /// The map version that each ingester has reported with its last heartbeat.
     map_versions: BTreeMap<Replica, MapVersion>,
+    pub(crate) sources: crate::deletions::SourceReports,
     joins: RecentJoins,
     blocked: Vec<ReplacementObstacle>,
     /// Why pending moves of partitions and homes are blocked.

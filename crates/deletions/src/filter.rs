@@ -139,6 +139,10 @@ impl Queryable for WithoutDeleted {
         self.store.can_narrow(request)
     }
 
+    fn cut(&self) -> Option<storage::WriteCut> {
+        self.store.cut()
+    }
+
     fn has_tasks(&self) -> bool {
         self.store.has_tasks()
     }
@@ -260,6 +264,7 @@ mod tests {
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         });
         let batches: Vec<SeriesBatch> = (&mut selection).try_collect().await.unwrap();
         assert!(batches.iter().all(|batch| !batch.is_empty()));

@@ -152,6 +152,17 @@ impl Deletions {
         Deletions { map, budget, parsed: Arc::default() }
     }
 
+    /// Removes deleted exemplars, which an ingester holds until it has seen their deletion.
+    pub fn hide_exemplars(&self, tenant: &TenantId, found: &mut Vec<model::ExemplarSeries>) {
+        let deleted: DeletedSeries = self.current().iter().filter(|deleted| deleted.tenant == *tenant).collect();
+        found.retain_mut(|series| {
+            let ranges = deleted.ranges(&series.labels);
+            let is_deleted = |at: TimestampMs| ranges.iter().any(|range| range.contains(at));
+            series.exemplars.retain(|exemplar| !is_deleted(exemplar.timestamp.unwrap_or_default()));
+            !series.exemplars.is_empty()
+        });
+    }
+
     /// All deletions whose samples some node or block may have.
     pub fn current(&self) -> Arc<Vec<DeletedRange>> {
         let map = self.map.borrow().clone();

@@ -116,12 +116,12 @@ impl AcrossTenants {
         let mut responses = stream::iter(tenants.into_iter().filter_map(of_tenant)).buffered(ROUND_TENANTS).boxed();
         async move {
             let mut values = BTreeSet::new();
-            let mut warnings = BTreeSet::new();
+            let missing = Missing::new();
             while let Some((tenant, response)) = responses.try_next().await? {
                 values.extend(shown(&tenant, response.values));
-                warnings.extend(response.warnings);
+                missing.add_all(&response.missing);
             }
-            Ok(LabelQueryResult { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })
+            Ok(LabelQueryResult { values: values.into_iter().collect(), missing })
         }
         .boxed()
     }
@@ -149,6 +149,10 @@ impl Queryable for AcrossTenants {
 
     fn depends_on_function(&self, _: &TenantId) -> bool {
         self.tenants.iter().any(|tenant| self.store.depends_on_function(&tenant.id))
+    }
+
+    fn cut(&self) -> Option<storage::WriteCut> {
+        self.store.cut()
     }
 
     fn has_tasks(&self) -> bool {

@@ -125,12 +125,8 @@ pub struct Timings {
 pub struct QueryOutcome {
     pub result: QueryResult,
     pub timings: Timings,
-    /// Nodes and blocks that could not be read, as texts for `warnings`. Empty if the result is complete.
-    pub missing: Vec<String>,
-    /// The entries of `missing` for which rules wait ([`storage::Missing::awaited`]).
-    pub missing_for_now: Vec<String>,
-    /// See [`storage::Missing::mark_outage`].
-    pub is_outage: bool,
+    /// Nodes and blocks that could not be read.
+    pub missing: storage::Missing,
     /// The query as it was written ([`QueryParams::text`]).
     pub text: Arc<str>,
     /// The query counts in the budget of all queries until this is dropped.
@@ -140,7 +136,7 @@ pub struct QueryOutcome {
 impl QueryOutcome {
     /// The warnings about missing data, followed by the engine's warnings.
     pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = self.missing.clone();
+        let mut warnings = self.missing.to_vec();
         warnings.extend(self.result.annotations.render(Severity::Warning, &self.text, ANNOTATIONS_MAX));
         warnings
     }
@@ -449,15 +445,7 @@ impl Evaluator {
                     evaluation: planned.elapsed(),
                 };
                 self.metrics.evaluated(&timings, result.stats.samples_decoded);
-                Ok(QueryOutcome {
-                    result,
-                    timings,
-                    missing: missing.to_vec(),
-                    missing_for_now: missing.awaited(),
-                    is_outage: missing.is_outage(),
-                    text,
-                    memory,
-                })
+                Ok(QueryOutcome { result, timings, missing, text, memory })
             }
             Err(_) => {
                 interrupt.time_out();

@@ -58,6 +58,7 @@ pub(crate) fn request_of(
         deadline,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 

@@ -108,6 +108,10 @@ impl Queryable for SharingStore {
         self.store.depends_on_function(tenant)
     }
 
+    fn cut(&self) -> Option<storage::WriteCut> {
+        self.store.cut()
+    }
+
     fn has_tasks(&self) -> bool {
         self.store.has_tasks()
     }

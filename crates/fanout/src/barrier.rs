@@ -80,7 +80,7 @@ fn request_barrier(replica: &ReplicaId, member: Arc<dyn Member>, entry: GroupEnt
     let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
     let barrier_entry = entry.clone();
     let vouched = async move {
-        let request = ChangesRequest { tenant: TenantId::anonymous(), range, since: Vec::new() };
+        let request = ChangesRequest { tenant: TenantId::anonymous(), range, since: Vec::new(), cut: None };
         let changes = member.changes(barrier_entry, request).await.ok()??;
         matches!(changes.reply, ReadReply::Held { .. }).then_some(changes.vouched)
     };

@@ -184,17 +184,20 @@ impl Cluster {
         let shared = self.shared.clone();
         async move {
             let gathered = gather(&shared, &SelectLabels(LabelRequest { name, query })).await;
-            let mut warnings: BTreeSet<String> = gathered.missing.iter().map(ToString::to_string).collect();
-            warnings.extend(gathered.foreign.iter().map(ToString::to_string));
+            let missing = gathered.all_missing();
             let values: BTreeSet<String> = gathered.parts().flatten().collect();
-            shared.metrics.record_response(!warnings.is_empty());
-            Ok(LabelQueryResult { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })
+            shared.metrics.record_response(!missing.is_empty());
+            Ok(LabelQueryResult { values: values.into_iter().collect(), missing })
         }
         .boxed()
     }
 }
 
 impl Queryable for Cluster {
+    fn cut(&self) -> Option<storage::WriteCut> {
+        self.shared.cut_time().map(storage::WriteCut::Time)
+    }
+
     fn select(&self, request: SelectRequest) -> Selection {
         stream::select(self.shared.clone(), request)
     }
@@ -237,6 +240,14 @@ impl FanoutState {
     }
 
     /// The newest map.
+    /// `None` during an upgrade from 0.9: its replicas ignore a cut, and would disagree with their peers.
+    pub(crate) fn cut_time(&self) -> Option<TimestampMs> {
+        let map = self.map();
+        let members = map.groups_in_use().flat_map(|group| &group.newest().members);
+        let mut versions = members.filter_map(|member| map.version_of(&member.replica.node));
+        (!versions.any(|version| version.as_str().starts_with("0.9."))).then(|| (self.clock)())
+    }
+
     pub(crate) fn map(&self) -> Arc<ClusterMap> {
         self.map.borrow().clone()
     }

@@ -16,12 +16,11 @@ use replication::GroupEntry;
 use replication::manifest::BlockName;
 use replication::replica::ReadReply;
 use role_api::{Member, RpcFuture, Store};
-use storage::{DividedSelection, Missing, PartitionSet, SelectRequest, SelectionSize, SliceBoundary, Task, Tasks};
+use storage::{DividedSelection, PartitionSet, SelectRequest, SelectionSize, SliceBoundary, Task, Tasks};
 
 use crate::cluster::FanoutState;
 use crate::few::select_if_few;
 use crate::gather::{ResponseSources, gather};
-use crate::missing::is_outage;
 use crate::placement::{BlockPlacement, day_of};
 use crate::request::{FanoutRequest, ReplicaCall, ReplicaReplies};
 use crate::stream::{self, ChosenSources};
@@ -117,13 +116,8 @@ fn join(all: &mut Vec<SourceSet>, mut source: SourceSet) {
 }
 
 fn tasks_of(shared: &Arc<FanoutState>, request: &SelectRequest, gathered: ResponseSources<HeadReply>) -> Tasks {
-    let missing = Missing::new();
-    gathered.missing.iter().for_each(|data| data.add_to(&missing));
-    if is_outage(shared, &request.tenant, &gathered.missing, &gathered.contents, request.range) {
-        missing.mark_outage();
-    }
-    gathered.foreign.iter().for_each(|blocks| missing.add_permanent(blocks.to_string()));
-    shared.metrics.record_response(!missing.to_vec().is_empty());
+    let missing = gathered.all_missing();
+    shared.metrics.record_response(!missing.is_empty());
     let mut heads: BTreeMap<GroupId, (PartitionSet, DroppedRanges)> = BTreeMap::new();
     for (group, _, held) in &gathered.members {
         let Some((reply, partitions)) = held else { continue };

@@ -1,4 +1,4 @@
-//! Exemplars and metadata: best effort, from any replica.
+//! Exemplars and metadata: from any replica. A group without a response is missing.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use futures::stream::FuturesUnordered;
 use model::{Exemplar, ExemplarSeries, Labels, Matcher, Metadata, TenantId, TimeRange};
 use replication::live_members;
 use role_api::{Member, RpcFuture};
+use storage::Missing;
 use tokio::time::Instant;
 
 use crate::Cluster;
@@ -31,8 +32,15 @@ fn union(mut exemplars: Vec<Exemplar>) -> Vec<Exemplar> {
 impl Cluster {
     /// Exemplars of series that match one of the sets of matchers: the union of all replicas that respond, at most
     /// 100,000.
-    pub async fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Vec<ExemplarSeries> {
-        let responses = self.query_all(&tenant, |member| member.exemplars(tenant.clone(), range, sets.clone())).await;
+    pub async fn exemplars(
+        &self,
+        tenant: TenantId,
+        range: TimeRange,
+        sets: Vec<Vec<Matcher>>,
+        missing: &Missing,
+    ) -> Vec<ExemplarSeries> {
+        let responses =
+            self.query_all(&tenant, missing, |member| member.exemplars(tenant.clone(), range, sets.clone())).await;
         let mut by_series: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
         for series in responses.into_iter().flatten() {
             by_series.entry(series.labels).or_default().extend(series.exemplars);
@@ -48,8 +56,8 @@ impl Cluster {
     }
 
     /// Metadata of metric families by name, each from one of the replicas that respond.
-    pub async fn metadata(&self, tenant: TenantId) -> BTreeMap<String, Metadata> {
-        let responses = self.query_all(&tenant, |member| member.metadata(tenant.clone())).await;
+    pub async fn metadata(&self, tenant: TenantId, missing: &Missing) -> BTreeMap<String, Metadata> {
+        let responses = self.query_all(&tenant, missing, |member| member.metadata(tenant.clone())).await;
         let mut all = BTreeMap::new();
         for (family, metadata) in responses.into_iter().flatten() {
             if all.len() < FAMILIES_MAX {
@@ -64,6 +72,7 @@ impl Cluster {
     async fn query_all<T: Send + 'static>(
         &self,
         tenant: &TenantId,
+        missing: &Missing,
         call: impl Fn(&dyn Member) -> RpcFuture<T>,
     ) -> Vec<T> {
         let shared = self.shared();
@@ -87,8 +96,12 @@ impl Cluster {
             match tokio::time::timeout_at(until, calls.next()).await {
                 Ok(Some((place, Ok(response)))) => drop(found.insert(place, response)),
                 Ok(Some((_, Err(_)))) => {}
-                Ok(None) | Err(_) => return found.into_values().collect(),
+                Ok(None) | Err(_) => break,
             }
         }
+        for group in groups.iter().map(|group| group.id()).filter(|id| !found.keys().any(|(of, _)| of == id)) {
+            missing.add(format!("group {group}: no replica has responded, so its exemplars and metadata are missing"));
+        }
+        found.into_values().collect()
     }
 }

@@ -51,6 +51,13 @@ pub(crate) enum BlockList {
 }
 
 impl<P> ResponseSources<P> {
+    pub(crate) fn all_missing(&self) -> storage::Missing {
+        let all = storage::Missing::new();
+        self.missing.iter().for_each(|data| data.add_to(&all));
+        self.foreign.iter().for_each(|blocks| all.add_permanent(blocks.to_string()));
+        all
+    }
+
     pub(crate) fn parts(self) -> impl Iterator<Item = P> {
         self.members.into_iter().map(|(_, _, part)| part).chain(self.stores.into_iter().map(|(_, _, part)| part))
     }

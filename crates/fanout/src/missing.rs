@@ -1,17 +1,13 @@
 //! Describes what is missing from a result, for its warnings.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
-use cluster::{ClusterMap, GroupId};
-use model::{PartitionId, TenantId, TimeRange};
+use cluster::GroupId;
+use model::TimeRange;
 use replication::manifest::BlockName;
 use replication::reader::{MissingCause, MissingRange};
 use role_api::IndexEntry;
 use ulid::Ulid;
-
-use crate::cluster::FanoutState;
-use crate::gather::BlockContents;
 
 /// A group and time range whose samples may be missing from a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,11 +63,6 @@ impl fmt::Display for MissingReason {
 }
 
 impl MissingData {
-    /// Whether a source could not be read at all.
-    pub(crate) fn is_unavailable(&self) -> bool {
-        !matches!(self.reason, MissingReason::Hole | MissingReason::FailedOver)
-    }
-
     pub(crate) fn add_to(&self, all: &storage::Missing) {
         match self.reason {
             MissingReason::Hole => all.add_permanent(self.to_string()),
@@ -79,47 +70,6 @@ impl MissingData {
             _ => all.add(self.to_string()),
         }
     }
-}
-
-/// Whether nothing of `range` could be read. `blocks` are the blocks that were requested from stores.
-pub(crate) fn is_outage(
-    shared: &FanoutState,
-    tenant: &TenantId,
-    missing: &[MissingData],
-    blocks: &BlockContents,
-    range: TimeRange,
-) -> bool {
-    let lacks_block = missing.iter().any(|data| matches!(data.reason, MissingReason::Block(_)));
-    let has_failed = |block: &BlockName| missing.iter().any(|data| data.reason == MissingReason::Block(*block));
-    // The time before and between old blocks is not missing, but nothing was read of it either.
-    let is_old = range.maxt <= (shared.clock)() - shared.timing.recent;
-    is_old && lacks_block && blocks.keys().all(has_failed) || covers_all_groups(missing, &shared.map(), tenant, range)
-}
-
-/// Whether every group is unavailable for all of `range` in which it owns partitions.
-fn covers_all_groups(missing: &[MissingData], map: &ClusterMap, tenant: &TenantId, range: TimeRange) -> bool {
-    let mut unavailable = Vec::from_iter(missing.iter().filter(|data| data.is_unavailable()));
-    if unavailable.is_empty() {
-        return false;
-    }
-    unavailable.sort_unstable_by_key(|data| data.range.mint);
-    let mut owned = BTreeSet::new();
-    for partition in 0..map.partition_count() {
-        let mut until = range.maxt;
-        for owner in map.ownership_in(map.homes().get(tenant), PartitionId(partition)).iter().rev() {
-            owned.insert((owner.group, owner.since.max(range.mint), until));
-            until = until.min(owner.since);
-        }
-    }
-    owned.into_iter().all(|(group, since, until)| {
-        let mut covered = since;
-        for data in &unavailable {
-            if data.group.is_none_or(|of| of == group) && data.range.mint <= covered {
-                covered = covered.max(data.range.maxt);
-            }
-        }
-        covered >= until
-    })
 }
 
 impl fmt::Display for MissingData {

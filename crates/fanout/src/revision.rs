@@ -30,7 +30,10 @@ const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// `None` if data is missing, or a replica cannot say what has changed.
 pub(crate) async fn revision(shared: Arc<FanoutState>, request: RevisionRequest) -> Option<Revision> {
     let RevisionRequest { tenant, range, since, .. } = request;
-    let changes = Changes { request: ChangesRequest { tenant, range, since }, unsupported: Arc::default() };
+    let changes = Changes {
+        request: ChangesRequest { tenant, range, since, cut: shared.cut_time() },
+        unsupported: Arc::default(),
+    };
     // Cancel-safe because they only read.
     tokio::select! {
         revision = cluster_revision(&shared, &changes) => revision,

@@ -14,7 +14,7 @@ use tracing::warn;
 use crate::busy::stream_of_group;
 use crate::cluster::FanoutState;
 use crate::gather::{BlockContents, BlockList, ResponseSources, gather, gather_group, without_block};
-use crate::missing::{MissingData, MissingReason, is_outage};
+use crate::missing::{MissingData, MissingReason};
 use crate::placement::BlockPlacement;
 use crate::request::{FanoutRequest, Select};
 use crate::small;
@@ -37,8 +37,6 @@ struct ResponseStream {
     shared: Arc<FanoutState>,
     request: Select,
     missing: Missing,
-    /// What this stream has added to `missing`.
-    reported: Vec<MissingData>,
     merge: SeriesMerge<Origin>,
     series_returned: usize,
     /// The weight of the returned series. `None` if only some of the sources are read.
@@ -128,10 +126,7 @@ fn series(start: State) -> SeriesStream {
         };
         match streaming.next().await {
             Ok(batch) if batch.is_empty() => {
-                if streaming.is_outage() {
-                    streaming.missing.mark_outage();
-                }
-                streaming.shared.metrics.record_response(!streaming.missing.to_vec().is_empty());
+                streaming.shared.metrics.record_response(!streaming.missing.is_empty());
                 None
             }
             Ok(batch) => Some((Ok(batch), Some(State::Streaming(streaming)))),
@@ -166,7 +161,6 @@ impl ResponseStream {
             shared,
             request,
             missing,
-            reported: Vec::new(),
             merge: SeriesMerge::new(),
             series_returned: 0,
             weight_returned: None,
@@ -244,17 +238,6 @@ impl ResponseStream {
     fn report(&mut self, missing: impl IntoIterator<Item = MissingData>) {
         for data in missing {
             data.add_to(&self.missing);
-            self.reported.push(data);
-        }
-    }
-
-    fn is_outage(&self) -> bool {
-        match self.weight_returned {
-            Some(_) => {
-                is_outage(&self.shared, self.request.tenant(), &self.reported, &self.contents, self.request.range())
-            }
-            // The other sources of the selection may have failed, too.
-            None => self.reported.iter().any(MissingData::is_unavailable),
         }
     }
 

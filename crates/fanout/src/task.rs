@@ -101,12 +101,12 @@ impl Task for ClusterTask {
         let groups = self.sources.groups.clone();
         let range = self.request.range;
         let TaskWork { query, deleted, is_rule, has_capacity } = work;
-        let SelectRequest { tenant, series_max, deadline, .. } = self.request.clone();
+        let SelectRequest { tenant, series_max, deadline, cut, .. } = self.request.clone();
         let nodes = self.nodes();
         let partitions = self.partitions.clone();
         async move {
             let (input, nodes) = nodes?;
-            let request = TaskRequest { tenant, query, partitions, input, deleted, series_max, is_rule, deadline };
+            let request = TaskRequest { tenant, query, partitions, input, deleted, series_max, is_rule, deadline, cut };
             let call = first_result(&shared, nodes, &request, &*has_capacity);
             let mut result = match &request.input {
                 TaskInput::Head(head) => shared.wait_for_group(head.entry.id(), call).await?,

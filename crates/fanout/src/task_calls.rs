@@ -188,6 +188,7 @@ mod tests {
         let node = |name, node: Scripted| (NodeId::new(name).unwrap(), Arc::new(node) as Arc<dyn TaskNode>);
         let nodes = vec![node("a", first), node("b", Scripted(result(0..1, "second"), false))];
         let request = TaskRequest {
+            cut: None,
             tenant: TenantId::anonymous(),
             query: Bytes::new(),
             partitions: PartitionSet::all(),

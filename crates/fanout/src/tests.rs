@@ -83,6 +83,7 @@ fn request(range: TimeRange) -> SelectRequest {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 
@@ -297,12 +298,12 @@ async fn check_labels(case: &Case, faults: Faults) -> usize {
     assert!(response.values.is_sorted_by(|a, b| a < b));
     let values: BTreeSet<String> = response.values.into_iter().collect();
     let lacking: Vec<_> = expected.into_iter().filter(|(_, id, _)| !values.contains(&id.to_string())).collect();
-    case.check_named(&lacking, &response.warnings);
+    case.check_named(&lacking, &response.missing.to_vec());
     if faults == Faults::Tolerable {
-        assert_eq!(response.warnings, Vec::<String>::new(), "seed {}", case.seed);
+        assert_eq!(response.missing.to_vec(), Vec::<String>::new(), "seed {}", case.seed);
     }
     assert_eq!(case.fake.live.load(Ordering::SeqCst), 0, "seed {}: a call is still in progress", case.seed);
-    response.warnings.len()
+    response.missing.to_vec().len()
 }
 
 #[tokio::test(start_paused = true)]
@@ -465,54 +466,6 @@ async fn without_a_quorum_the_answer_has_one_replicas_samples_and_a_warning() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_is_when_no_group_can_be_read_at_any_time_of_the_query() {
-    let closed = span(BASE, BASE + HOUR);
-    for (groups_down, stores_down, range, expected) in [
-        (0, false, RECENT, false),
-        (1, false, RECENT, false),
-        (2, false, RECENT, true),
-        (0, true, span(BASE, NOW), false),
-        (0, true, closed, true),
-    ] {
-        let mut fake_cluster = FakeCluster::new(1, 2, 2);
-        fake_cluster.write(10, 10);
-        (0..2).for_each(|group| fake_cluster.close(GroupId(group)));
-        for group in fake_cluster.groups.values_mut().take(groups_down) {
-            group.members.values_mut().for_each(|member| member.fault = Fault::Fails);
-        }
-        if stores_down {
-            fake_cluster.stores.clear();
-        }
-        let map = fake_cluster.map();
-        let (cluster, _, _sender) = cluster(&fake(fake_cluster), map);
-        let mut selection = cluster.select(request(range));
-        while selection.next().await.is_some() {}
-        let missing = storage::Missing::new();
-        selection.copy_missing(&missing);
-        assert_eq!(missing.is_outage(), expected, "{groups_down}, {stores_down}: {missing:?}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn time_without_blocks_does_not_hide_that_no_block_could_be_read() {
-    let fake = plain(|fake_cluster| {
-        fake_cluster.close(GroupId(0));
-        let members = fake_cluster.groups.get_mut(&GroupId(0)).unwrap().members.values_mut();
-        members.for_each(|member| member.dropped = 1);
-        for store in fake_cluster.stores.values_mut() {
-            store.unreadable.extend(fake_cluster.blocks.keys().copied());
-        }
-    });
-    let map = fake.fake_cluster.lock().map();
-    let (cluster, _, _sender) = cluster(&fake, map);
-    let mut selection = cluster.select(request(span(BASE - HOUR, BASE + HOUR)));
-    while selection.next().await.is_some() {}
-    let missing = storage::Missing::new();
-    selection.copy_missing(&missing);
-    assert!(missing.is_outage(), "{missing:?}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_unknown_cluster_map_is_reported() {
     let fake = plain(|_| {});
     let (cluster, _, _sender) = cluster(&fake, Arc::default());
@@ -566,10 +519,16 @@ async fn exemplars_and_metadata_are_merged_from_all_replicas_that_answer() {
     let fake = fake(fake_cluster);
     let map = fake.fake_cluster.lock().map();
     let (cluster, _, _sender) = cluster(&fake, map);
-    let exemplars = cluster.exemplars(TenantId::anonymous(), RECENT, vec![]).await;
+    let missing = storage::Missing::new();
+    let exemplars = cluster.exemplars(TenantId::anonymous(), RECENT, vec![], &missing).await;
     let counts: Vec<_> = exemplars.iter().map(|e| (e.labels.get("group").unwrap(), e.exemplars.len())).collect();
     assert_eq!(counts, [("g0", 2), ("g1", 4)]);
-    let families: Vec<String> = cluster.metadata(TenantId::anonymous()).await.into_keys().collect();
+    let families: Vec<String> = cluster.metadata(TenantId::anonymous(), &missing).await.into_keys().collect();
     assert_eq!(families, ["g0", "g1"]);
     assert_eq!(fake.live.load(Ordering::SeqCst), 0);
+    assert!(missing.is_empty(), "{missing:?}");
+
+    fault(&mut fake.fake_cluster.lock(), 0, Fault::Fails);
+    cluster.metadata(TenantId::anonymous(), &missing).await;
+    assert_eq!(missing.to_vec(), ["group 0: no replica has responded, so its exemplars and metadata are missing"]);
 }

@@ -1,7 +1,7 @@
 //! The buckets of Thanos and Mimir that a process reads in place.
 //!
 //! External labels change the id of a series, so a query collects the matching series of all blocks. What cannot be read
-//! is named in a warning that fails no rule.
+//! fails the queries that need it, but no rule.
 
 mod collect;
 mod labels;
@@ -32,7 +32,7 @@ pub use metrics::BucketMetrics;
 use reading::{ForeignBlockReader, SourceBlock};
 use source::BucketSource;
 
-/// How long startup waits for the first listings. Until they are done, results have a warning.
+/// How long startup waits for the first listings. Until they are done, queries lack their samples.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the list of foreign buckets cannot be used.

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use deletions::{DeletedSeries, Deletions};
 use futures::future::{BoxFuture, try_join, try_join_all};
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
-use health::{Problem, ProblemName};
 use limits::Budget;
 use model::{DurationMs, MatchOp, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
@@ -97,16 +96,9 @@ impl ExternalSources {
         GlobalView { own, external: self.clone(), scope, account: Account::Query(Arc::new(query)) }
     }
 
-    /// Reports that deletions hide the samples of other systems only while they are active. For separate roles, whose
-    /// compactors end deletions without knowing what the queriers read.
-    pub fn deletions_problem(&self) -> Option<Problem> {
-        let count = self.deletions.as_ref()?.current().len();
-        let has_sources = self.buckets.is_some() || self.endpoints.as_ref().is_some_and(|all| !all.is_empty());
-        let description = format!(
-            "{count} deletions hide samples of endpoints and foreign buckets only while the deletions are active."
-        );
-        let advice = "Give every compactor --compactor.keep-deletions, or delete the samples in the other system too.";
-        (has_sources && count > 0).then(|| Problem::info(ProblemName::DeletionsOfOtherSystems, "", description, advice))
+    /// Whether there are endpoints, entries of `remote_read` or foreign buckets.
+    pub fn has_other_systems(&self) -> bool {
+        self.buckets.is_some() || self.endpoints.as_ref().is_some_and(|all| !all.is_empty())
     }
 
     /// A view for all evaluations of rules. What it collects counts in the budget of rules.
@@ -240,8 +232,8 @@ impl GlobalView {
             let external = try_join_all(sources.iter().map(|source| source.labels(name.as_deref(), &query, &context)));
             let (own, external) = try_join(own, external).await?;
             let values: BTreeSet<String> = own.values.into_iter().chain(external.into_iter().flatten()).collect();
-            let warnings = [own.warnings, context.missing.to_vec()].concat();
-            Ok(LabelQueryResult { values: values.into_iter().collect(), warnings })
+            own.missing.add_all(&context.missing);
+            Ok(LabelQueryResult { values: values.into_iter().collect(), missing: own.missing })
         }
         .boxed()
     }
@@ -313,6 +305,10 @@ impl Queryable for GlobalView {
 
     fn can_narrow(&self, request: &SelectRequest) -> bool {
         self.plan_select(request).is_none() && self.own.can_narrow(request)
+    }
+
+    fn cut(&self) -> Option<storage::WriteCut> {
+        self.own.cut()
     }
 
     fn has_tasks(&self) -> bool {

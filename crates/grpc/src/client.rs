@@ -207,9 +207,19 @@ impl NodeLink {
         };
         match opened.await {
             Ok((head, messages, fields)) => {
-                let proto::v1::ReplyFields { held_alerts, loaded_rule_groups, source_tenants, .. } =
+                let proto::v1::ReplyFields { held_alerts, loaded_rule_groups, source_tenants, visible_from_ms, .. } =
                     fields.unwrap_or_default();
-                Ok((head, ResponseReader { link: self, messages, held_alerts, loaded_rule_groups, source_tenants }))
+                Ok((
+                    head,
+                    ResponseReader {
+                        link: self,
+                        messages,
+                        held_alerts,
+                        loaded_rule_groups,
+                        source_tenants,
+                        visible_from_ms,
+                    },
+                ))
             }
             Err(error) => Err(self.rpc_error(&error)),
         }
@@ -246,6 +256,7 @@ pub(crate) struct ResponseReader {
     held_alerts: Vec<proto::v1::HeldAlerts>,
     loaded_rule_groups: Vec<u32>,
     source_tenants: Vec<proto::v1::SourceTenants>,
+    visible_from_ms: Vec<i64>,
 }
 
 impl ResponseReader {

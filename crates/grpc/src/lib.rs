@@ -11,6 +11,7 @@
 
 mod client;
 mod connections;
+mod cuts;
 mod deliveries;
 mod empty_selectors;
 mod entries;

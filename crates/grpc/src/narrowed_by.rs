@@ -1,10 +1,11 @@
-//! Carries [`SelectRequest::narrowed_by`] in the fields of a request.
+//! Carries [`SelectRequest::narrowed_by`] and [`SelectRequest::cut`] in the fields of a request.
 
 use model::Matcher;
 use proto::v1::RequestFields;
-use storage::SelectRequest;
+use storage::{SelectRequest, WriteCut};
 use tonic::Status;
 
+use crate::cuts;
 use crate::record::encode;
 use crate::service::AdmittedCall;
 
@@ -12,15 +13,19 @@ use crate::service::AdmittedCall;
 const BYTES_MAX: usize = 64 << 10;
 
 pub(crate) fn encode_request_fields(requests: &[SelectRequest]) -> RequestFields {
+    let fields = cuts::request_fields(requests.iter().map(|request| request.cut.and_then(WriteCut::time)));
     if requests.iter().all(|request| request.narrowed_by.is_empty()) {
-        return RequestFields::default();
+        return fields;
     }
     let encoded = encode(&Vec::from_iter(requests.iter().map(|request| request.narrowed_by.clone())));
-    RequestFields { narrowed_by: (encoded.len() <= BYTES_MAX).then(|| proto::seal(encoded)), ..Default::default() }
+    RequestFields { narrowed_by: (encoded.len() <= BYTES_MAX).then(|| proto::seal(encoded)), ..fields }
 }
 
-/// Adds the matchers in the fields of `call` to its `requests`.
+/// Adds the matchers and cuts in the fields of `call` to its `requests`.
 pub(crate) async fn read(mut call: AdmittedCall, requests: &mut [SelectRequest]) -> Result<AdmittedCall, Status> {
+    for (at, request) in requests.iter_mut().enumerate() {
+        request.cut = cuts::decode_at(&call.request_fields.cuts_ms, at).map(WriteCut::Time);
+    }
     let Some(frame) = call.request_fields.narrowed_by.take() else {
         return Ok(call);
     };

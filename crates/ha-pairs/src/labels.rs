@@ -25,6 +25,8 @@ pub(crate) struct PairLabelMatch<'a> {
     /// The value of one cluster label. Saves a second search if there are no others.
     cluster: &'a [u8],
     pub(crate) is_up: bool,
+    /// Whether the metric name has a colon, which is reserved for recording rules.
+    pub(crate) is_recorded: bool,
     pub(crate) replica: &'a [u8],
     /// The bytes of the replica label, name included.
     pub(crate) replica_label: Range<usize>,
@@ -40,12 +42,14 @@ pub(crate) fn find<'a>(
     let mut rest = packed;
     let mut cluster = None;
     let mut replica = None;
-    let mut is_up = false;
+    let mut metric: &[u8] = &[];
     while !rest.is_empty() {
         let start = packed.len() - rest.len();
         let name = take_text(&mut rest)?;
         let value = take_text(&mut rest)?;
-        is_up |= value == b"up" && name == METRIC_NAME.as_bytes();
+        if name == METRIC_NAME.as_bytes() {
+            metric = value;
+        }
         if cluster_labels.iter().any(|label| name == label.as_bytes()) {
             cluster = Some(value);
         } else if name == replica_label.as_bytes()
@@ -55,7 +59,8 @@ pub(crate) fn find<'a>(
         }
     }
     let (replica, replica_label) = replica?;
-    Some(PairLabelMatch { packed, cluster_labels, cluster: cluster?, is_up, replica, replica_label })
+    let [is_up, is_recorded] = [metric == b"up", metric.contains(&b':')];
+    Some(PairLabelMatch { packed, cluster_labels, cluster: cluster?, is_up, is_recorded, replica, replica_label })
 }
 
 impl PairLabelMatch<'_> {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use cluster::{HaPairs, PairName};
-use model::{Labels, Metadata, SampleValue, SeriesId, TimeRange, TimestampMs};
+use model::{DurationMs, Labels, Metadata, SampleValue, SeriesId, TimeRange, TimestampMs};
 use storage::{Appender, RejectReason, SampleSource};
 
 use crate::labels::{self, PairLabelMatch};
@@ -24,6 +24,7 @@ pub struct DedupPlan {
 pub(crate) struct SenderIndex {
     cluster_labels: Vec<String>,
     replica_label: String,
+    timeout: DurationMs,
     places: HashMap<Vec<u8>, usize>,
 }
 
@@ -43,6 +44,8 @@ pub(crate) enum SenderRule {
     Keep {
         ranges: Vec<TimeRange>,
         newest_marker: TimestampMs,
+        /// The sender has a label collision. Its values are written at all times, unless they are recorded.
+        all_values: bool,
     },
     /// Writes the staleness markers that `Keep` has left out.
     Markers {
@@ -57,6 +60,7 @@ impl SenderIndex {
         Arc::new(SenderIndex {
             cluster_labels: survey.settings.cluster_labels.to_vec(),
             replica_label: survey.settings.replica_label.to_owned(),
+            timeout: survey.settings.timeout,
             places: survey.places.clone(),
         })
     }
@@ -91,7 +95,11 @@ impl<S: SampleSource> SampleSource for FilteredRequest<'_, S> {
             return Ok(());
         }
         let (packed, key, last) = Default::default();
-        self.source.walk(&mut Filter { plan, appender, rule: None, packed, key, last })
+        self.source.walk(&mut Filter { plan, appender, rule: None, is_recorded: false, packed, key, last })
+    }
+
+    fn was_held(&self) -> bool {
+        self.plan.is_some_and(|plan| matches!(plan.pass, DedupPass::Later))
     }
 }
 
@@ -100,6 +108,8 @@ struct Filter<'a, A> {
     appender: &'a mut A,
     /// The rule for the current series. `None` if the series belongs to no pair.
     rule: Option<&'a SenderRule>,
+    /// Whether the current series is the result of a recording rule.
+    is_recorded: bool,
     packed: Vec<u8>,
     key: Vec<u8>,
     /// The last key, with its rule.
@@ -111,8 +121,13 @@ impl<A> Filter<'_, A> {
         let at = TimestampMs(at);
         match self.rule {
             None => true,
-            Some(SenderRule::Keep { ranges, newest_marker }) => {
-                ranges.iter().any(|range| range.contains(at)) && !(is_marker && at > *newest_marker)
+            Some(SenderRule::Keep { all_values: true, .. }) if !is_marker && !self.is_recorded => true,
+            Some(SenderRule::Keep { ranges, newest_marker, .. }) => {
+                // The first results of a new owner may come from older scrapes than the last results of the old one.
+                // That would reset recorded counters.
+                let delay = if self.is_recorded { self.plan.senders.timeout.0 } else { 0 };
+                let is_owned = |range: &TimeRange| range.contains(at) && at.0 >= range.mint.0.saturating_add(delay);
+                ranges.iter().any(is_owned) && !(is_marker && at > *newest_marker)
             }
             Some(SenderRule::Markers { after }) => is_marker && at > *after,
             Some(SenderRule::Drop | SenderRule::PairLimit) => false,
@@ -157,7 +172,7 @@ impl<A: Appender> Appender for Filter<'_, A> {
             self.last.0.clone_from(&self.key);
             self.last.1 = senders.places.get(&self.key).map(|place| &rules[*place]);
         }
-        self.rule = self.last.1;
+        (self.rule, self.is_recorded) = (self.last.1, found.is_recorded);
         match self.rule {
             Some(SenderRule::Keep { .. } | SenderRule::Markers { .. }) => {
                 let before = &packed[..found.replica_label.start];
@@ -191,6 +206,12 @@ impl<A: Appender> Appender for Filter<'_, A> {
     fn histogram(&mut self, id: SeriesId, timestamp: i64, value: SampleValue) {
         if self.passes(timestamp, value.is_stale()) {
             self.appender.histogram(id, timestamp, value);
+        }
+    }
+
+    fn start_zero(&mut self, id: SeriesId, timestamp: i64, zero: SampleValue) {
+        if self.passes(timestamp, false) {
+            self.appender.start_zero(id, timestamp, zero);
         }
     }
 

@@ -146,17 +146,14 @@ impl<R: Clone> Tracker<R> {
         let key_of = |sender: &SurveyedSender| PairKey { tenant: tenant.clone(), cluster: sender.cluster.clone() };
         let keys: Vec<PairKey> = survey.senders.iter().map(key_of).collect();
         let senders = || keys.iter().zip(&survey.senders);
-        self.find_collisions(&keys, survey);
-        // All senders are observed first, because a request may have samples of both replicas. A pair with a collision
-        // comes after its companion, whose progress it needs.
-        let mut order = Vec::from_iter(0..keys.len());
-        order.sort_by_cached_key(|place| self.has_collision(&keys[*place]));
-        let mut progress = vec![None; keys.len()];
-        for place in order {
-            progress[place] = self.observe(&keys[place], &survey.senders[place], survey);
-        }
-        let check = |((key, sender), progress)| self.evaluate(key, sender, progress, survey);
-        let verdicts: Result<Vec<Verdict>, Wait> = senders().zip(progress).map(check).collect();
+        let companions = self.find_collisions(&keys, survey);
+        // All senders are observed first, because a request may have samples of both replicas.
+        let progress = Vec::from_iter(senders().map(|(key, sender)| self.observe(key, sender, survey)));
+        let check = |(place, (key, sender))| match self.evaluate_collided(key, companions.get(&place), sender, survey) {
+            Some(verdict) => Ok(verdict),
+            None => self.evaluate(key, sender, progress[place], survey),
+        };
+        let verdicts: Result<Vec<Verdict>, Wait> = senders().enumerate().map(check).collect();
 
         let bytes = bytes + SENDER_BYTES * keys.len();
         // A standby can wait, but the owner should not. So the last quarter of the budget is reserved for the owner's
@@ -179,6 +176,7 @@ impl<R: Clone> Tracker<R> {
             if let Some((pair, seen)) = self.pairs.get(key).zip(self.seen.get_mut(key)) {
                 seen.sites.record(&sender.sites, &sender.replica, &pair.owner, now);
             }
+            let key = companions.get(&place).unwrap_or(key);
             match (hold, &mut rule) {
                 (Some(content), _) if has_capacity => {
                     parts.push(HeldPart { place, key: key.clone(), replica: sender.replica.clone(), content });
@@ -221,21 +219,16 @@ impl<R: Clone> Tracker<R> {
             }
             *new_pairs += 1;
         }
-        let companion_progress = self.companion_progress(key);
         let seen = self.seen.entry(key.clone()).or_insert_with(|| SeenPair::new(timeout, survey.now));
         seen.timeout = timeout;
-        let Some((pair, oldest)) = pair.zip(sender.oldest_sample()) else {
-            if let Some(pair) = pair.filter(|pair| pair.paused.is_some()) {
-                seen.update_hold(pair, survey.now);
-            }
-            return seen.observe(sender, pair, None, None, survey.now);
+        let Some((pair, oldest)) = pair.zip(sender.oldest_sample()).filter(|_| seen.collision.is_none()) else {
+            return seen.observe(sender, pair, None, survey.now);
         };
         let owner_progress = seen.progress_of(&pair.owner);
         let shared = self.shared_waits.find(&key.tenant, &(owner_progress..oldest));
-        let progress = seen.observe(sender, Some(pair), shared, companion_progress, survey.now);
-        seen.update_hold(pair, survey.now);
+        let progress = seen.observe(sender, Some(pair), shared, survey.now);
         let is_ahead = |progress| sender.replica != pair.owner && progress > owner_progress + timeout;
-        let waits = progress.is_none_or(|progress| is_ahead(progress) && !seen.holds_instead_of_waiting(survey.now));
+        let waits = progress.is_none_or(is_ahead);
         // Every pair waits for the leader's first reply. That does not show that a queue is blocked.
         let is_first_contact = survey.now - seen.first_request < FIRST_REPLY_WITHIN;
         if waits && (!is_first_contact || shared.is_none_or(|shared| shared.has_blocked(timeout))) {
@@ -285,14 +278,8 @@ impl<R: Clone> Tracker<R> {
         if sender.all.count == 0 || sender.all.newest < pair.since {
             return Ok(verdict);
         }
-        let may_hold = seen.holds_instead_of_waiting(survey.now);
-        let as_standby = HeldContent::Standby { times: sender.all, oldest_sample: sender.oldest_sample() };
         if pair.paused.is_some() {
-            // The owner's samples are acknowledged only once they are stored.
-            if is_owner || !may_hold || progress.is_none() {
-                return Err(Wait::Failover { cluster: cluster() });
-            }
-            return Ok(Verdict { hold: Some(as_standby), ..verdict });
+            return Err(Wait::Failover { cluster: cluster() });
         }
         let progress = progress.ok_or_else(|| Wait::Gap { cluster: cluster(), owner: pair.owner.clone() })?;
         let owner_progress = seen.progress_of(&pair.owner);
@@ -305,10 +292,10 @@ impl<R: Clone> Tracker<R> {
                 *newest_marker = after;
                 verdict.hold = Some(HeldContent::Markers { after, newest });
             }
-        } else if progress > owner_progress + survey.settings.timeout && !may_hold {
+        } else if progress > owner_progress + survey.settings.timeout {
             return Err(Wait::OwnerBehind { cluster: cluster(), owner: pair.owner.clone() });
         } else if sender.all.newest.min(survey.now) > owner_progress {
-            verdict.hold = Some(as_standby);
+            verdict.hold = Some(HeldContent::Standby { times: sender.all, oldest_sample: sender.oldest_sample() });
         }
         Ok(verdict)
     }
@@ -423,7 +410,6 @@ impl<R: Clone> Tracker<R> {
             });
             !parts.is_empty()
         });
-        self.end_holds();
     }
 
     /// The held requests that [`Tracker::review`] has found due, oldest first.
@@ -458,11 +444,11 @@ fn keep(ranges: Vec<TimeRange>, sender: &SurveyedSender) -> SenderRule {
     if ranges.is_empty() && !sender.has_untimely {
         return SenderRule::Drop;
     }
-    SenderRule::Keep { ranges, newest_marker: TimestampMs::MAX }
+    SenderRule::Keep { ranges, newest_marker: TimestampMs::MAX, all_values: false }
 }
 
 fn keeps_all(rule: &SenderRule, sender: &SurveyedSender) -> bool {
-    let SenderRule::Keep { ranges, newest_marker } = rule else { return sender.all.count == 0 };
+    let SenderRule::Keep { ranges, newest_marker, .. } = rule else { return sender.all.count == 0 };
     let has_all = |range: &TimeRange| range.contains(sender.all.oldest) && range.contains(sender.all.newest);
     sender.all.count == 0 || (ranges.iter().any(has_all) && sender.markers.newest <= *newest_marker)
 }

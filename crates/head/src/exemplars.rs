@@ -59,6 +59,21 @@ impl ExemplarRing {
 
     fn remove_oldest(&mut self) {
         let (id, labels, exemplar) = self.entries.pop_front().expect("an empty ring is within all limits");
+        self.release(id, &labels, &exemplar);
+    }
+
+    /// Removes the exemplars of `series` within `range`.
+    pub(crate) fn remove(&mut self, series: &foldhash::HashSet<SeriesId>, range: model::TimeRange) {
+        for (id, labels, exemplar) in std::mem::take(&mut self.entries) {
+            if series.contains(&id) && range.contains(exemplar.timestamp.unwrap_or(TimestampMs(0))) {
+                self.release(id, &labels, &exemplar);
+            } else {
+                self.entries.push_back((id, labels, exemplar));
+            }
+        }
+    }
+
+    fn release(&mut self, id: SeriesId, labels: &Labels, exemplar: &Exemplar) {
         self.bytes -= ENTRY_BYTES + exemplar.labels.as_packed().len();
         if let Some(newest) = self.newest.get_mut(&id) {
             newest.count -= 1;
@@ -107,6 +122,18 @@ mod tests {
         }
         let kept: Vec<_> = ring.iter().map(|(_, _, e)| e.timestamp.unwrap().0).collect();
         assert_eq!(kept, Vec::from_iter(1..=10));
+    }
+
+    #[test]
+    fn a_series_is_forgotten_with_its_last_removed_exemplar() {
+        let mut ring = ExemplarRing::default();
+        for (id, at) in [(1, 1), (2, 1), (2, 5), (3, 1)] {
+            let exemplar = Exemplar { labels: Labels::empty(), value: 1.0, timestamp: Some(TimestampMs(at)) };
+            ring.add(SeriesId(id), &Labels::empty(), exemplar, 10);
+        }
+        ring.remove(&[1, 2].map(SeriesId).into_iter().collect(), model::TimeRange::new(TimestampMs(0), TimestampMs(5)));
+        assert_eq!(Vec::from_iter(ring.iter().map(|(id, _, e)| (id.0, e.timestamp.unwrap().0))), [(2, 5), (3, 1)]);
+        assert_eq!(Vec::from_iter(ring.series().into_iter().map(|(id, _)| id.0)), [2, 3]);
     }
 
     #[test]

@@ -109,6 +109,7 @@ fn everything(head: &Arc<Head>) -> Vec<Result<Vec<SeriesContent>, String>> {
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         };
         results.push(select(head, &request));
         let query = LabelQuery { tenant: tenant.clone(), range: ALL, matcher_sets: Vec::new(), limit: None };

@@ -59,6 +59,8 @@ pub struct Head {
     /// Position of the last applied batch. The lock is held while a batch is applied, and while a reader records what
     /// is visible to it, so that a reader never sees a part of a batch. It is taken before the lock of any partition.
     pub(crate) apply_lock: Mutex<u64>,
+    /// Its lock is taken after the apply lock, and no other is taken with it.
+    pub(crate) scrapes: Mutex<crate::cuts::RecentScrapes>,
     pub(crate) isolation: crate::isolation::Isolation,
     pub(crate) mint: AtomicI64,
     pub(crate) maxt: AtomicI64,
@@ -163,6 +165,21 @@ impl Head {
     /// Position of the last applied batch.
     pub fn applied(&self) -> u64 {
         *self.apply_lock.lock()
+    }
+
+    /// The position of the first batch that is not visible at `time`.
+    pub fn first_hidden(&self, time: TimestampMs) -> Option<u64> {
+        self.scrapes.lock().hidden_at(time).next()
+    }
+
+    /// For each series, whether it has a sample after this time.
+    pub fn has_later_samples(&self, tenant: &TenantId, samples: &[(SeriesId, TimestampMs)]) -> Vec<bool> {
+        let tenant = self.tenant(tenant);
+        let has_later = |(id, at): &(SeriesId, TimestampMs)| {
+            let index = tenant.as_ref()?.get(id.partition(self.limits.partition_count))?;
+            Some(index.get(index.find(*id)?).has_samples_from(at.0.saturating_add(1)))
+        };
+        samples.iter().map(|sample| has_later(sample).unwrap_or(false)).collect()
     }
 
     /// The greatest position of any batch in a partition. If a batch was applied while a snapshot was written, this
@@ -295,6 +312,7 @@ impl Head {
             applied.add(self.apply_section(position, &tenant, section, &mut refs, keep)?);
         }
         self.note_bounds(batch);
+        batch.visible_from().into_iter().for_each(|from| self.scrapes.lock().push(position, from));
         *last_position = position;
         Ok(applied)
     }
@@ -342,6 +360,7 @@ impl Head {
         if tenant.applied(section.partition) >= position {
             return Ok(applied);
         }
+        partition.applying = position;
         for column in section.columns() {
             match column {
                 SectionColumn::Definitions(definitions) => {

@@ -6,6 +6,7 @@ use foldhash::HashMap;
 use model::{SeriesId, TenantId};
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::cuts::HiddenBatches;
 use crate::partition::SelectedSeries;
 use crate::series::Visible;
 use crate::tenant::Tenant;
@@ -21,6 +22,8 @@ pub(crate) struct Isolation {
 
 struct ChangedSeries {
     tenant: TenantId,
+    /// The batches that the cut of the reader hides.
+    hidden: HiddenBatches,
     earliest: HashMap<SeriesId, Visible>,
 }
 
@@ -43,7 +46,7 @@ impl Isolation {
     /// Records the state of a batch's series for the active reader. Must be called under the apply lock.
     pub(crate) fn before_apply(&self, tenant: &Tenant, batch: &Batch) {
         if let Some(changed) = self.changed.lock().as_mut().filter(|changed| changed.tenant == *batch.tenant()) {
-            for (id, visible) in states_of(tenant, batch) {
+            for (id, visible) in states_of(tenant, batch, &changed.hidden) {
                 changed.earliest.entry(id).or_insert(visible);
             }
         }
@@ -52,8 +55,8 @@ impl Isolation {
 
 impl Reader<'_> {
     /// Releases the apply lock. Batches of the tenant report to this reader from now on.
-    pub(crate) fn begin(&self, tenant: &TenantId, _apply_lock: MutexGuard<'_, u64>) {
-        *self.changed.lock() = Some(ChangedSeries { tenant: tenant.clone(), earliest: HashMap::default() });
+    pub(crate) fn begin(&self, tenant: &TenantId, hidden: HiddenBatches, _apply_lock: MutexGuard<'_, u64>) {
+        *self.changed.lock() = Some(ChangedSeries { tenant: tenant.clone(), hidden, earliest: HashMap::default() });
     }
 
     /// Sets series back to their state at [`Reader::begin`].
@@ -75,11 +78,11 @@ impl Drop for Reader<'_> {
 }
 
 /// The visible part of each series for which a batch has samples.
-fn states_of(tenant: &Tenant, batch: &Batch) -> Vec<(SeriesId, Visible)> {
+fn states_of(tenant: &Tenant, batch: &Batch, hidden: &HiddenBatches) -> Vec<(SeriesId, Visible)> {
     let mut states = Vec::new();
     for section in batch.sections() {
         let Some(index) = tenant.get(section.partition) else { continue };
-        let state = |id: SeriesId| Some((id, index.get(index.find(id)?).visible()));
+        let state = |id: SeriesId| Some((id, index.get(index.find(id)?).visible_without(hidden)));
         for column in section.columns() {
             match column {
                 SectionColumn::Floats(floats) => states.extend(floats.ids().filter_map(state)),

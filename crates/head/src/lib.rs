@@ -10,6 +10,7 @@
 mod chunk_counts;
 mod chunk_files;
 mod condition;
+mod cuts;
 mod definitions;
 mod exemplars;
 #[doc(hidden)]
@@ -18,6 +19,7 @@ mod head;
 mod held_ranges;
 mod isolation;
 mod label_order;
+mod marks;
 mod matches;
 mod metadata;
 mod mixed;

@@ -86,7 +86,7 @@ impl Candidate {
     /// `None` unless the series is a counter with late samples from `since` on.
     fn from_series(partition: &Partition, r: SeriesRef, since: i64) -> Option<Candidate> {
         let series = partition.get(r);
-        let late = series.rare.as_deref().filter(|_| !series.had_histograms)?;
+        let late = series.rare.as_deref().filter(|_| !series.marks.had_histograms())?;
         let is_recent = |chunk: &&SealedChunk| chunk.maxt() >= since;
         let has_late = late.samples.iter().any(|(t, _)| *t >= since) || late.chunks.iter().any(|c| is_recent(&c));
         if !has_late || !COUNTER_SUFFIXES.iter().any(|end| partition.postings().metric_name(r).ends_with(end)) {

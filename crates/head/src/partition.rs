@@ -13,6 +13,7 @@ use crate::Error;
 use crate::chunk_counts::{ChunkCounts, ChunkListEnds};
 use crate::chunk_files::ChunkFiles;
 use crate::condition::Condition;
+use crate::cuts::HiddenBatches;
 use crate::held_ranges::HeldRanges;
 use crate::open_chunks::OpenChunks;
 use crate::postings::{Postings, SeriesRef};
@@ -28,7 +29,7 @@ pub(crate) struct Partition {
     ids: Vec<SeriesId>,
     series: Vec<MemSeries>,
     open_chunks: OpenChunks,
-    /// Number of series with [`MemSeries::retiring`] set.
+    /// Number of series that are retiring.
     retiring_count: usize,
     /// For each series, the one that came after it last time. Senders repeat the order of their series, however they
     /// divide it into requests. A lookup by id costs three dependent cache misses. The expected series is usually
@@ -36,13 +37,15 @@ pub(crate) struct Partition {
     next: Vec<SeriesRef>,
     /// Copied on write: see [`crate::tenant::UnlockedIndex`].
     postings: Arc<Postings>,
-    /// The metric names of the series with [`MemSeries::had_histograms`].
+    /// The metric names of the series that had histograms.
     histogram_metrics: foldhash::HashSet<Box<str>>,
     /// The cached time ranges with samples. Code that changes samples must record them here, or reset this field.
     held: HeldRanges,
     /// Incremented when series get new numbers.
     epoch: u32,
     removed: RemovedCounts,
+    /// The position of the batch that is being applied.
+    pub(crate) applying: u64,
 }
 
 /// Counts of series and chunks that were removed since the process started.
@@ -145,7 +148,7 @@ impl Partition {
     }
 
     fn is_live(&self, r: SeriesRef) -> bool {
-        self.retiring_count == 0 || !self.series[r as usize].retiring
+        self.retiring_count == 0 || !self.series[r as usize].marks.is_retiring()
     }
 
     pub(crate) fn removed(&self) -> RemovedCounts {
@@ -193,8 +196,7 @@ impl Partition {
         match self.find(id) {
             Some(r) => {
                 let series = &mut self.series[r as usize];
-                self.retiring_count -= usize::from(series.retiring);
-                series.retiring = false;
+                self.retiring_count -= usize::from(series.marks.set_retiring(false));
                 self.postings.has_labels(r, labels)
             }
             None => {
@@ -249,7 +251,7 @@ impl Partition {
             self.held = HeldRanges::default();
         }
         let r = self.bounds().series_count;
-        self.retiring_count += usize::from(series.retiring);
+        self.retiring_count += usize::from(series.marks.is_retiring());
         reserve_eighth(&mut self.ids, 1);
         reserve_eighth(&mut self.next, 1);
         reserve_eighth(&mut self.series, 1);
@@ -258,7 +260,7 @@ impl Partition {
         self.ids.push(id);
         let ids = &self.ids;
         self.by_id.insert_unique(hash(id), r, |r| hash(ids[*r as usize]));
-        if series.had_histograms {
+        if series.marks.had_histograms() {
             self.histogram_metrics.insert(self.postings.metric_name(r).into());
         }
         self.series.push(series);
@@ -267,7 +269,9 @@ impl Partition {
 
     /// Records that a series has histograms. `None` if there is no such series.
     pub(crate) fn note_histograms(&mut self, r: SeriesRef) -> Option<()> {
-        if !std::mem::replace(&mut self.series.get_mut(r as usize)?.had_histograms, true) {
+        let marks = &mut self.series.get_mut(r as usize)?.marks;
+        if !marks.had_histograms() {
+            marks.note_histograms();
             self.histogram_metrics.insert(self.postings.metric_name(r).into());
         }
         Some(())
@@ -295,6 +299,9 @@ impl Partition {
         let ends = ChunkListEnds::from_series(series);
         for (t, v) in samples {
             self.held.note_sample(t);
+            if series.newest().is_none_or(|(newest, _)| t > newest) {
+                series.marks.set_written(self.applying);
+            }
             series.append(t, v, &mut chunk, files)?;
         }
         if let Some(counts) = &mut self.held.chunk_counts {
@@ -320,6 +327,9 @@ impl Partition {
         }
         let series = &mut self.series[r as usize];
         let ends = ChunkListEnds::from_series(series);
+        if series.newest().is_none_or(|(newest, _)| t > newest) {
+            series.marks.set_written(self.applying);
+        }
         series.append_value(t, value, &mut self.open_chunks.appender(r), files)?;
         if let Some(counts) = &mut self.held.chunk_counts {
             counts.add_since(series, ends);
@@ -348,18 +358,20 @@ impl Partition {
         Some(self.postings.select_among(added, conditions))
     }
 
-    /// Returns the part of `refs` that is visible now. `None` if series got new numbers since `bounds`.
+    /// Returns the part of `refs` that is visible now, without the newest samples from the batches `hidden`. `None` if
+    /// series got new numbers since `bounds`.
     pub(crate) fn visible(
         &self,
         refs: &[SeriesRef],
         bounds: Bounds,
+        hidden: &HiddenBatches,
     ) -> Option<impl DoubleEndedIterator<Item = SelectedSeries>> {
         if self.epoch != bounds.epoch {
             return None;
         }
         let selected = |r: &SeriesRef| {
             let s = &self.series[*r as usize];
-            SelectedSeries { id: self.ids[*r as usize], r: *r, visible: s.visible() }
+            SelectedSeries { id: self.ids[*r as usize], r: *r, visible: s.visible_without(hidden) }
         };
         Some(refs.iter().map(selected))
     }
@@ -410,8 +422,9 @@ impl Partition {
         self.held.drop_before(TimestampMs(t));
         self.retiring_count = 0;
         for (r, s) in (0..).zip(&mut self.series) {
-            s.retiring = !s.drop_before(t, r, &mut self.open_chunks);
-            self.retiring_count += usize::from(s.retiring);
+            let is_empty = !s.drop_before(t, r, &mut self.open_chunks);
+            s.marks.set_retiring(is_empty);
+            self.retiring_count += usize::from(is_empty);
         }
     }
 
@@ -428,7 +441,7 @@ impl Partition {
                 self.held = HeldRanges::default();
                 let series = &mut self.series[r as usize];
                 series.drop_before(i64::MAX, r, &mut self.open_chunks);
-                self.retiring_count += usize::from(!std::mem::replace(&mut series.retiring, true));
+                self.retiring_count += usize::from(!series.marks.set_retiring(true));
                 emptied += 1;
             }
         }

@@ -28,6 +28,17 @@ impl Head {
         })
     }
 
+    /// Removes the exemplars of the matching series within `range`.
+    pub fn remove_exemplars(&self, tenant: &TenantId, matchers: &[Matcher], range: TimeRange) {
+        let Some(tenant) = self.tenant(tenant) else { return };
+        // Writes need the lock, so the matchers run without it.
+        let mut series = tenant.exemplars.lock().series();
+        series.retain(|(_, labels)| matchers.iter().all(|matcher| matcher.matches_labels(labels)));
+        if !series.is_empty() {
+            tenant.exemplars.lock().remove(&series.into_iter().map(|(id, _)| id).collect(), range);
+        }
+    }
+
     /// Drops samples that end before `t`, and marks the series that have no others.
     pub fn drop_before(&self, t: TimestampMs) {
         for (_, tenant) in self.all_tenants() {

@@ -91,7 +91,7 @@ pub struct Selection {
 
 impl Head {
     /// Selects series. The selection contains everything that was applied before the call, and nothing that is
-    /// applied later.
+    /// applied later. With a cut, it lacks the newest samples that came after the cut.
     pub fn select(self: &Arc<Head>, request: &SelectRequest, order: Order) -> Result<Selection, SelectError> {
         let tenant = self.tenant(&request.tenant);
         let series = match &tenant {
@@ -234,16 +234,21 @@ impl Head {
         if order == Order::Id && bytes > LIST_BYTES_FREE && self.has_capacity.get().is_some_and(|has| !has(bytes)) {
             return Err(SelectError::Unavailable(format!("memory for {count} series (--memory.limit)")));
         }
-        let guard = reader.is_none().then(|| self.apply_lock.lock());
-        if let Some(reader) = &reader {
-            reader.begin(&request.tenant, self.apply_lock.lock());
-        }
+        let guard = self.apply_lock.lock();
+        let hidden = self.scrapes.lock().hidden_by(request.cut, *guard);
+        let guard = match &reader {
+            Some(reader) => {
+                reader.begin(&request.tenant, hidden.clone(), guard);
+                None
+            }
+            None => Some(guard),
+        };
         let mut parts =
             Vec::from_iter(partitions.iter().zip(matches.indexes()).filter(|(_, (_, refs))| !refs.is_empty()));
         // Visit the partitions backwards, as `Tenant::walk` does.
         while let Some((p, (bounds, refs))) = parts.pop() {
             let index = tenant.lock(*p);
-            let Some(visible) = index.visible(refs, bounds) else { return Ok(None) };
+            let Some(visible) = index.visible(refs, bounds, &hidden) else { return Ok(None) };
             found.extend(visible.rev().map(|s| (*p, s)));
         }
         drop(guard);

@@ -5,10 +5,12 @@ use model::{SampleValue, join_values};
 use storage::ChunkEncoding;
 
 use crate::Error;
+use crate::cuts::HiddenBatches;
 use storage::values::{self, ChunkCut, OpenHistograms};
 pub(crate) use storage::values::{CHUNK_ALIGN_MS, CHUNK_SAMPLES_MAX};
 
 use crate::chunk_files::{ChunkFiles, SealedChunk};
+use crate::marks::SeriesMarks;
 use crate::open_chunks::{Appender, OPEN_CHUNK_BYTES_MAX, OpenChunks};
 use crate::postings::SeriesRef;
 
@@ -26,11 +28,7 @@ pub(crate) struct MemSeries {
     pub(crate) sealed: Box<[SealedChunk]>,
     /// Number of sealed chunks removed from the front. `dropped + sealed.len()` never decreases.
     pub(crate) dropped: u32,
-    /// Set by the garbage collector. The next sample must come with the definition again, otherwise the series is
-    /// removed.
-    pub(crate) retiring: bool,
-    /// Whether a chunk may have histograms. Set by [`crate::partition::Partition::note_histograms`].
-    pub(crate) had_histograms: bool,
+    pub(crate) marks: SeriesMarks,
     pub(crate) rare: Option<Box<Rare>>,
 }
 
@@ -146,7 +144,7 @@ impl MemSeries {
 
     /// The newest sample. Its value is unknown if it is in a sealed chunk. A repeat then becomes a late sample and is
     /// merged by readers.
-    fn newest(&self) -> Option<(i64, Option<f64>)> {
+    pub(crate) fn newest(&self) -> Option<(i64, Option<f64>)> {
         let open = self.open.last().map(|(t, v)| (t, Some(v)));
         let histogram = || self.open_histograms().map(|open| (open.bounds().1, None));
         open.or_else(histogram).or_else(|| self.sealed.last().map(|c| (c.maxt(), None)))
@@ -197,6 +195,24 @@ impl MemSeries {
             open_samples: self.open.sample_count() + open_histograms,
             late_chunks: late.map_or(0, |l| u32::try_from(l.chunks.len()).unwrap_or(u32::MAX)),
             late_samples: late.map_or(0, |l| u16::try_from(l.samples.len()).unwrap_or(u16::MAX)),
+        }
+    }
+
+    /// Like [`MemSeries::visible`], without the newest sample if a hidden batch has brought it.
+    pub(crate) fn visible_without(&self, hidden: &HiddenBatches) -> Visible {
+        let visible = self.visible();
+        if !hidden.has_newest_sample(self.marks) {
+            return visible;
+        }
+        // While a target moves, two scrapers can write one tick. The second value must not show it early.
+        let newest = self.newest().map(|(t, _)| t);
+        let late = self.rare.iter().flat_map(|rare| rare.samples.iter().rev());
+        let repeats = late.take_while(|(t, _)| Some(*t) == newest).count();
+        Visible {
+            // The newest sample is always in the open chunk.
+            open_samples: visible.open_samples.saturating_sub(1),
+            late_samples: visible.late_samples.saturating_sub(u16::try_from(repeats).unwrap_or(u16::MAX)),
+            ..visible
         }
     }
 

@@ -1,4 +1,5 @@
 mod charges;
+mod cuts;
 mod formats;
 mod histograms;
 mod locks;
@@ -103,6 +104,7 @@ fn read_wanted(
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     };
     let mut selection = head.select(&request, Order::Id).unwrap();
     let mut out = BTreeMap::new();
@@ -163,6 +165,7 @@ fn chunks_are_cut_at_120_samples_and_at_half_hours() {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     };
     let series = head.select(&request, Order::Id).unwrap().next_batch().unwrap().unwrap();
     let spans: Vec<_> = series[0].chunks.iter().map(|c| (c.mint.0 / 15_000, c.maxt.0 / 15_000)).collect();
@@ -400,6 +403,7 @@ fn only_long_lists_are_rejected_when_the_process_has_no_room() {
             deadline,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         };
         head.select(&request, Order::Id).is_ok()
     };
@@ -448,7 +452,7 @@ proptest! {
             series_max: usize::MAX,
             deadline: None,
             sources: None,
-            narrowed_by: Vec::new(),
+            narrowed_by: Vec::new(), cut: None,
         };
         let mut selection = head.select(&request, Order::Labels).unwrap();
         let selected = std::iter::from_fn(|| selection.next_batch().unwrap()).flatten().map(|s| s.labels);

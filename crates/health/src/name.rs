@@ -47,7 +47,6 @@ problem_names! {
     ConversionStopped,
     DeletionNotErased,
     DeletionWaits,
-    DeletionsOfOtherSystems,
     DirectoryPutBack,
     DiscoveryFailing,
     EndpointFailing,
@@ -145,7 +144,6 @@ impl ProblemName {
             | ClusterNotAdopted
             | ConfigRejected
             | ConversionStopped
-            | DeletionsOfOtherSystems
             | DiscoveryFailing
             | EndpointFailing
             | FlagWithoutEffect

@@ -142,6 +142,8 @@ pub struct RoleStatus {
     pub flags: Option<proto::v1::GivenFlags>,
     pub work: proto::v1::Work,
     pub load: BTreeMap<process::LimitedResource, f64>,
+    /// `None` if the node runs neither queries nor rules.
+    pub reads_other_systems: Option<bool>,
     /// A stalled node sends no heartbeat, so that its work moves. See [`process::StallDetector`].
     pub is_stalled: bool,
 }
@@ -481,7 +483,17 @@ async fn heartbeat(
         let map_version = caller.map_version();
         let cluster = cluster.clone();
         let node = Some(node.clone());
-        let RoleStatus { ingester, compactor, wanted, redirected_nodes, flags, work, load, is_stalled } = status();
+        let RoleStatus {
+            ingester,
+            compactor,
+            wanted,
+            redirected_nodes,
+            flags,
+            work,
+            load,
+            reads_other_systems,
+            is_stalled,
+        } = status();
         if is_stalled {
             continue;
         }
@@ -506,6 +518,7 @@ async fn heartbeat(
             flags,
             work: Some(problems::work::clipped(work)),
             load: load.into_iter().map(|(limit, share)| (limit.as_str().to_owned(), share)).collect(),
+            reads_other_systems,
         };
         let reply = caller.call_within(RESPONSE_TIMEOUT, SlowLeader::KeepOpen, |mut client| {
             let request = request.clone();

@@ -43,12 +43,7 @@ struct Total {
     value: SampleValue,
 }
 
-impl OtlpSamples<'_> {
-    /// Whether there are deltas that [`DeltaTotals::add`] has yet to replace.
-    pub fn needs_totals(&self) -> bool {
-        !self.deltas.is_empty()
-    }
-}
+impl OtlpSamples<'_> {}
 
 impl DeltaTotals {
     pub fn new(budget: Budget) -> DeltaTotals {

@@ -106,6 +106,7 @@ impl Folders {
                 deadline: None,
                 sources: None,
                 narrowed_by: Vec::new(),
+                cut: None,
             };
             let mut add = |batch: storage::SeriesBatch| {
                 for series in batch {

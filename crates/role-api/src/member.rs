@@ -67,6 +67,8 @@ pub struct ChangesRequest {
     pub range: TimeRange,
     /// Marks of earlier replies, of any replicas.
     pub since: Vec<WalMark>,
+    /// No later than the cut of the query that follows. The reply counts only batches that are visible by then.
+    pub cut: Option<TimestampMs>,
 }
 
 /// The reply to a [`ChangesRequest`].
@@ -174,6 +176,11 @@ pub trait Member: Send + Sync + 'static {
     /// Exchanges the progress of `remote_write`.
     fn sending(&self, _status: SendingStatus) -> RpcFuture<SendingStatus> {
         Box::pin(std::future::ready(Err(crate::RpcError("this member sends for no group".to_owned()))))
+    }
+
+    /// For each series, whether the head has a sample after this time.
+    fn has_later_samples(&self, _tenant: TenantId, _samples: Vec<(SeriesId, TimestampMs)>) -> RpcFuture<Vec<bool>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
     /// The last time that writes were accepted before an outage, while the member keeps ranges open for its backlog.

@@ -29,6 +29,8 @@ pub struct TaskRequest {
     pub is_rule: bool,
     /// Time after which the result is no longer needed.
     pub deadline: Option<Instant>,
+    /// As in [`storage::SelectRequest`].
+    pub cut: Option<storage::WriteCut>,
 }
 
 /// The sources of a task.

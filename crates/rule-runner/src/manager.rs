@@ -93,6 +93,13 @@ impl AlertStateStore<'_> {
             AlertStateStore::Cluster(_) => DurationMs::secs(3),
         }
     }
+
+    pub fn scrape_delay(&self) -> DurationMs {
+        match self {
+            AlertStateStore::Folder(_) => DurationMs::ZERO,
+            AlertStateStore::Cluster(_) => storage::WriteCut::SCRAPE_DELAY,
+        }
+    }
 }
 
 /// Settings from flags.

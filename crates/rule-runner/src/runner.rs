@@ -69,6 +69,8 @@ pub struct RunnerSettings {
     pub concurrent_rules_max: usize,
     /// How long after its timestamp an evaluation starts.
     pub evaluation_lag: DurationMs,
+    /// The time from the write of a scrape to its visibility. It adds to the lag.
+    pub scrape_delay: DurationMs,
     /// Expands templates without queries on the task of the group. Threads would keep a simulation from repeating.
     pub expands_inline: bool,
     /// The lookback of queries.
@@ -89,6 +91,7 @@ impl Default for RunnerSettings {
             parse: ParseOptions::STABLE,
             concurrent_rules_max: 0,
             evaluation_lag: DurationMs::ZERO,
+            scrape_delay: DurationMs::ZERO,
             expands_inline: false,
             lookback: DurationMs::mins(5),
             holds_alerts: true,
@@ -193,7 +196,7 @@ impl RunnerShared {
     /// How long after their timestamps the evaluations of a group start. The newest scrapes are written in that time.
     pub(crate) fn evaluation_lag(&self, group: &GroupDefinition) -> DurationMs {
         let lag = self.settings.evaluation_lag.min(DurationMs(group.interval.0 / LAG_OF_INTERVAL));
-        DurationMs((lag.0 - self.query_offset_of(group).0).max(0))
+        DurationMs((lag.0 + self.settings.scrape_delay.0 - self.query_offset_of(group).0).max(0))
     }
 
     /// See [`SendSettings::period`].

@@ -252,8 +252,8 @@ impl EvaluatorStorage {
             let evaluated = evaluator.evaluate(&self.tenant, expr, params, self.options.timeout).await?;
             // An incomplete result could resolve an alert or start one. But rules do not wait for data that is lost
             // permanently.
-            if !evaluated.missing_for_now.is_empty() {
-                let missing = evaluated.missing_for_now.join("; ");
+            let missing = evaluated.missing.awaited().join("; ");
+            if !missing.is_empty() {
                 return Err(StorageError::Unavailable(format!("the result may lack data: {missing}")));
             }
             Ok(evaluated.result.value)

@@ -6,7 +6,6 @@
 mod bind;
 mod body;
 mod client;
-mod connection_pin;
 mod connections;
 mod foreign_pages;
 #[doc(hidden)]
@@ -25,7 +24,6 @@ mod web;
 
 pub use body::{BodyError, BodyReader, ReadTimeout, read_body, reserved_body};
 pub use client::{RequestClient, TokenName, truncated_header};
-pub use connection_pin::ConnectionPin;
 pub use connections::{IdleTime, ListenerMetrics, default_connections_max};
 pub use foreign_pages::reject_foreign_pages;
 pub use host::{host_name, reachable_address};

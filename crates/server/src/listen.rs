@@ -30,7 +30,6 @@ use tower::ServiceExt;
 use tracing::{Instrument, Span, debug, error, warn};
 
 use crate::body::ReadTimeout;
-use crate::connection_pin::ConnectionPin;
 use crate::connections::{ConnectionSlot, Connections, ListenerMetrics, OpenRequest};
 use crate::raw_target::EscapedStream;
 use crate::stall::Stall;
@@ -180,8 +179,7 @@ impl Server {
     }
 
     /// Closes each connection after a response once it is about this old. A Kubernetes Service balances connections and
-    /// not requests, so a new node would otherwise get no traffic. A handler can exempt its connection with a
-    /// [`ConnectionPin`].
+    /// not requests, so a new node would otherwise get no traffic.
     pub fn with_connection_age_max(mut self, age: Duration) -> Server {
         self.settings.connection_age_max = Some(age);
         self
@@ -242,7 +240,6 @@ impl Server {
                     slot,
                     expires_at: settings.connection_age_max.map(|age| Instant::now() + with_jitter(age)),
                     expired: Notify::new(),
-                    pin: ConnectionPin::default(),
                 };
                 task::spawn_short(Arc::new(connection).run(stream, draining.subscribe(), evicted));
             }
@@ -270,7 +267,6 @@ struct Connection {
     expires_at: Option<Instant>,
     /// Notified by an HTTP/2 response after `expires_at`.
     expired: Notify,
-    pin: ConnectionPin,
 }
 
 impl Connection {
@@ -333,7 +329,6 @@ impl Connection {
             request.extensions_mut().insert(ConnectInfo(peer));
             request.extensions_mut().insert(self.slot.pause());
             request.extensions_mut().insert(ReadTimeout(read_timeout));
-            request.extensions_mut().insert(self.pin.clone());
             self.clone().respond(request)
         });
         let mut builder = auto::Builder::new(TokioExecutor::new());
@@ -386,7 +381,7 @@ impl Connection {
             let elapsed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
             debug!(status = response.status().as_u16(), elapsed_ms, "answered");
         });
-        let is_expired = !self.pin.is_pinned() && self.expires_at.is_some_and(|at| at <= Instant::now());
+        let is_expired = self.expires_at.is_some_and(|at| at <= Instant::now());
         if version == Version::HTTP_2 && is_expired {
             self.expired.notify_one();
         }

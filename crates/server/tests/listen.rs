@@ -177,19 +177,3 @@ async fn an_old_connection_is_closed_after_its_next_response() {
         assert!(text.contains("connection: close"), "{text}");
     }
 }
-
-#[tokio::test]
-async fn a_pinned_connection_stays_open_whatever_its_age_and_its_later_requests() {
-    let server = Server::bind("127.0.0.1:0", None, Limits::default()).await.unwrap();
-    let mut stream = TcpStream::connect(server.address().unwrap()).await.unwrap();
-    let (_stop, stopped) = watch::channel(false);
-    let pin = async |axum::Extension(connection): axum::Extension<server::ConnectionPin>| connection.pin();
-    let router = Router::new().route("/pin", axum::routing::get(pin));
-    tokio::spawn(server.with_connection_age_max(Duration::ZERO).serve(router, stopped));
-    let requests = "GET /pin HTTP/1.1\r\nHost: h\r\n\r\nGET / HTTP/1.1\r\nHost: h\r\n\r\n\
-                    GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n";
-    stream.write_all(requests.as_bytes()).await.unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).await.unwrap();
-    assert_eq!(text.matches("HTTP/1.1 ").count(), 3, "{text}");
-}

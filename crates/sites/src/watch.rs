@@ -370,6 +370,7 @@ impl Sites {
             deadline: Some((Instant::now() + READ_TIMEOUT).into_std()),
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         });
         while let Some(batch) = selection.next().await {
             batch?.into_iter().try_for_each(|series| jobs.add(series, now))?;

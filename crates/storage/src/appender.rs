@@ -8,6 +8,11 @@ use crate::RejectReason;
 pub trait SampleSource {
     /// Passes all samples to `appender`. If it returns an error, which describes what is malformed, nothing is stored.
     fn walk(&self, appender: &mut impl Appender) -> Result<(), String>;
+
+    /// Whether the samples were held back here. Its staleness markers came in order, whatever was written since.
+    fn was_held(&self) -> bool {
+        false
+    }
 }
 
 /// Takes series and their samples. It checks them, and counts those that it rejects.
@@ -60,6 +65,11 @@ pub trait Appender {
     /// Adds a native histogram of a series that was admitted just before. It is validated as in Prometheus. A
     /// resolution that is too fine is reduced, and a staleness marker keeps nothing but its sum.
     fn histogram(&mut self, id: SeriesId, timestamp: i64, value: SampleValue);
+
+    /// Adds the zero at the start time of a series that was admitted just before.
+    fn start_zero(&mut self, id: SeriesId, timestamp: i64, zero: SampleValue) {
+        self.histogram(id, timestamp, zero);
+    }
 
     /// Adds an exemplar of a series given before. Exemplars of rejected series are dropped: a replica would request a
     /// definition that does not exist, and reject the whole batch.

@@ -12,6 +12,7 @@ mod blocks;
 mod cause;
 pub mod chunks;
 mod merge;
+mod missing;
 mod partition_set;
 mod recent_reads;
 mod revision;
@@ -30,14 +31,14 @@ pub use appender::{Appender, SampleSource};
 pub use blocks::{ForeignBlocks, ForeignCause, ImportedBlock, ImportedBlocks};
 pub use cause::chain;
 pub use merge::{SeriesMerge, SourceError};
+pub use missing::Missing;
 pub use partition_set::{PARTITION_WORDS, PartitionSet};
 pub use recent_reads::RecentReads;
 pub use revision::{HeadChanges, Revision, RevisionPart, RevisionRequest, WalMark};
 pub use seen_blocks::SeenBlocks;
 pub use select::{
-    Aggregates, Chunk, ChunkEncoding, LINE_BYTES, LabelQuery, LabelQueryResult, Missing, Queryable, SampleUse,
-    SelectError, SelectRequest, Selection, Series, SeriesBatch, Shard, WantedLabels, WantedSamples, fetch,
-    sum_of_lines,
+    Aggregates, Chunk, ChunkEncoding, LINE_BYTES, LabelQuery, LabelQueryResult, Queryable, SampleUse, SelectError,
+    SelectRequest, Selection, Series, SeriesBatch, Shard, WantedLabels, WantedSamples, WriteCut, fetch, sum_of_lines,
 };
 pub use skeletons::{SKELETON_PERIOD, SkeletonBuilder};
 pub use sources::{SelectionSources, SourceCounts};

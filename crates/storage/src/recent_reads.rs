@@ -77,6 +77,7 @@ mod tests {
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         }
     }
 

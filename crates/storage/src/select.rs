@@ -1,8 +1,6 @@
 //! Requests for series and their responses.
 
-use std::collections::BTreeSet;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
@@ -10,10 +8,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
-use model::{Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
+use model::{DurationMs, Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
 
 use crate::{
-    DividedSelection, Division, ErrorClass, Revision, RevisionRequest, SelectionSize, SelectionSources, StepWindows,
+    DividedSelection, Division, ErrorClass, Missing, Revision, RevisionRequest, SelectionSize, SelectionSources,
+    StepWindows,
 };
 
 /// The encoding of a chunk. The numbers are those of Prometheus' chunk files.
@@ -278,6 +277,31 @@ pub struct SelectRequest {
     /// Only series that also satisfy these can find a match in their join. A store may leave out the others, if it knows
     /// that they have no histograms and neither `__type__` nor `__unit__`. Empty unless [`Queryable::can_narrow`].
     pub narrowed_by: Vec<Matcher>,
+    /// From [`Queryable::cut`]. Without it, the response has all that is written when the store reads it.
+    pub cut: Option<WriteCut>,
+}
+
+/// A moment between two writes. Selections with the same cut see the same scrapes, whenever they run: each series
+/// leaves out its newest sample if that came later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteCut {
+    /// In a single process: the position of the last batch that is visible.
+    Position(u64),
+    /// In a cluster, whose groups apply a scrape at different moments: hides the batches that are visible from a later time.
+    Time(TimestampMs),
+}
+
+impl WriteCut {
+    /// The time between the start of a scrape's write and its visibility in a cluster. By then all groups have it.
+    pub const SCRAPE_DELAY: DurationMs = DurationMs::secs(1);
+
+    /// The part that other nodes understand.
+    pub fn time(self) -> Option<TimestampMs> {
+        match self {
+            WriteCut::Position(_) => None,
+            WriteCut::Time(time) => Some(time),
+        }
+    }
 }
 
 impl SelectRequest {
@@ -326,12 +350,12 @@ pub struct LabelQuery {
 }
 
 /// Names or values, and missing data.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct LabelQueryResult {
     /// Names or values, sorted and unique.
     pub values: Vec<String>,
-    /// Descriptions of missing data, for `warnings`.
-    pub warnings: Vec<String>,
+    /// The data that could not be read.
+    pub missing: Missing,
 }
 
 /// Why series could not be returned.
@@ -371,93 +395,6 @@ impl SelectError {
             SelectError::Unreadable { .. } => ErrorClass::Corrupt,
             SelectError::Unavailable(_) => ErrorClass::Unavailable,
         }
-    }
-}
-
-/// Descriptions of data missing from a response, for `warnings`. Clones share them. The responding component adds to
-/// the list until the response ends, and never removes anything, because series already returned may lack the data.
-#[derive(Clone, Debug, Default)]
-pub struct Missing(Arc<Mutex<Descriptions>>);
-
-#[derive(Clone, Debug, Default)]
-struct Descriptions {
-    temporary: BTreeSet<String>,
-    permanent: BTreeSet<String>,
-    failed_over: BTreeSet<String>,
-    is_outage: bool,
-}
-
-impl Missing {
-    /// Creates an empty list.
-    pub fn new() -> Missing {
-        Missing::default()
-    }
-
-    /// Adds a source that could not be queried and may have samples for the response.
-    pub fn add(&self, what: String) {
-        self.names().temporary.insert(what);
-    }
-
-    /// Adds data that no later response will have either, such as a recorded gap. Rules do not wait for it.
-    pub fn add_permanent(&self, what: String) {
-        self.names().permanent.insert(what);
-    }
-
-    /// Adds a group that has failed over, and whose survivor has responded. The data is missing temporarily, but rules do
-    /// not wait for it.
-    pub fn add_failed_over(&self, what: String) {
-        self.names().failed_over.insert(what);
-    }
-
-    /// Records that a store could read none of its sources for the request, so an empty response proves nothing.
-    pub fn mark_outage(&self) {
-        self.names().is_outage = true;
-    }
-
-    /// Whether any store of the response has marked an outage.
-    pub fn is_outage(&self) -> bool {
-        self.names().is_outage
-    }
-
-    /// Adds all that `other` has now.
-    pub fn add_all(&self, other: &Missing) {
-        let Descriptions { temporary, permanent, failed_over, is_outage } = other.names().clone();
-        let mut names = self.names();
-        names.temporary.extend(temporary);
-        names.permanent.extend(permanent);
-        names.failed_over.extend(failed_over);
-        names.is_outage |= is_outage;
-    }
-
-    /// The descriptions of data that a later response may have, sorted.
-    pub fn temporary(&self) -> Vec<String> {
-        let names = self.names();
-        names.temporary.union(&names.failed_over).cloned().collect()
-    }
-
-    /// The descriptions of data for which rules wait, sorted.
-    pub fn awaited(&self) -> Vec<String> {
-        self.names().temporary.iter().cloned().collect()
-    }
-
-    /// All descriptions, sorted.
-    pub fn to_vec(&self) -> Vec<String> {
-        let names = self.names();
-        let all = names.temporary.iter().chain(&names.permanent).chain(&names.failed_over);
-        BTreeSet::from_iter(all).into_iter().cloned().collect()
-    }
-
-    fn names(&self) -> MutexGuard<'_, Descriptions> {
-        // The set is consistent even if a thread panicked while it held the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl<S: Into<String>> FromIterator<S> for Missing {
-    fn from_iter<T: IntoIterator<Item = S>>(what: T) -> Missing {
-        let missing = Missing::new();
-        what.into_iter().for_each(|what| missing.add(what.into()));
-        missing
     }
 }
 
@@ -550,6 +487,12 @@ pub trait Queryable: Send + Sync + 'static {
     /// below it.
     fn can_narrow(&self, _request: &SelectRequest) -> bool {
         false
+    }
+
+    /// The cut for the selections of a query that begins now. Take it after a [`Queryable::revision`], which must not
+    /// count samples that the cut hides.
+    fn cut(&self) -> Option<WriteCut> {
+        None
     }
 
     /// Whether [`Queryable::divide`] can return tasks.

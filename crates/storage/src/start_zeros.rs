@@ -1,10 +1,9 @@
 //! Adds a zero at the start time of a pushed series (`created-timestamp-zero-ingestion`), so that `increase` sees the
 //! first events of a counter.
 //!
-//! Prometheus adds the zero only if the series has no sample at or after that time. Narthex accepts samples in any
-//! order, so storage cannot reject it, and a zero between two samples would be a false counter reset. This module
-//! remembers the newest sample of each series instead. A series that it does not know gets its zero, which changes
-//! nothing if that was stored before.
+//! Prometheus adds the zero only if the series has no sample at or after that time. A zero between two samples
+//! would be a false counter reset, so the writer asks the ingesters before it stores one. This module remembers the newest
+//! sample of each series, which saves that call for all but new series.
 
 use std::mem;
 
@@ -133,7 +132,7 @@ impl Walk<'_> {
         if is_candidate && !value.is_stale() && is_before(in_request) && is_before(newest_stored()) {
             self.found.zeros += 1;
             self.found.histograms += u64::from(!matches!(value, SampleValue::Float(_)));
-            appender.histogram(id, start, zero_like(value));
+            appender.start_zero(id, start, zero_like(value));
         }
     }
 }

@@ -7,7 +7,7 @@ use futures::{FutureExt, StreamExt};
 
 use crate::{DividedSelection, Division, SelectionSize, divide_beside};
 use crate::{LabelQuery, LabelQueryResult, Queryable, SelectError, SelectRequest, Selection, SeriesMerge, SourceError};
-use crate::{Revision, RevisionRequest};
+use crate::{Missing, Revision, RevisionRequest};
 
 /// Queries several stores and merges their responses series by series.
 pub struct Union {
@@ -25,16 +25,16 @@ impl Union {
     ) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         async move {
             let mut values = Vec::new();
-            let mut warnings = Vec::new();
+            let missing = Missing::new();
             for response in responses {
                 let response = response.await?;
                 values.extend(response.values);
-                warnings.extend(response.warnings);
+                missing.add_all(&response.missing);
             }
             // This sort merges sorted runs.
             values.sort();
             values.dedup();
-            Ok(LabelQueryResult { values, warnings })
+            Ok(LabelQueryResult { values, missing })
         }
         .boxed()
     }
@@ -86,6 +86,10 @@ impl Queryable for Union {
         self.stores.iter().all(|store| store.can_narrow(request))
     }
 
+    fn cut(&self) -> Option<crate::WriteCut> {
+        self.stores.iter().find_map(|store| store.cut())
+    }
+
     fn has_tasks(&self) -> bool {
         self.stores.iter().any(|store| store.has_tasks())
     }
@@ -124,11 +128,14 @@ mod tests {
             Selection::new(series, Missing::from_iter([self.1]))
         }
         fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
-            futures::future::ready(Ok(LabelQueryResult { values: vec!["a".into()], warnings: vec!["w".into()] }))
-                .boxed()
+            futures::future::ready(Ok(LabelQueryResult {
+                values: vec!["a".into()],
+                missing: Missing::from_iter(["w"]),
+            }))
+            .boxed()
         }
         fn label_values(&self, n: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
-            futures::future::ready(Ok(LabelQueryResult { values: vec![n.into()], warnings: vec![] })).boxed()
+            futures::future::ready(Ok(LabelQueryResult { values: vec![n.into()], missing: Missing::new() })).boxed()
         }
     }
 
@@ -158,6 +165,7 @@ mod tests {
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         };
         let mut selection = union.select(request);
         let batches: Vec<_> = (&mut selection).collect::<Vec<_>>().now_or_never().unwrap();

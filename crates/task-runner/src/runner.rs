@@ -160,12 +160,13 @@ impl Shared {
         memory: Reservation,
         usage: &Usage,
     ) -> Result<(Bytes, Vec<String>), TaskRejection> {
-        let TaskRequest { tenant, query, partitions, input, deleted, series_max, is_rule, deadline } = request;
+        let TaskRequest { tenant, query, partitions, input, deleted, series_max, is_rule, deadline, cut } = request;
         let _permit = self.admission.admit(&tenant, is_rule).await.ok_or(TaskRejection::Busy)?;
         usage.is_admitted.store(true, Ordering::Relaxed);
         let task = PlannedTask::plan(query, self.pool.clone(), memory, usage.series.clone(), usage.cpu.clone()).await?;
         let select = |request| self.select(input, partitions, request, usage);
-        let series = deletions::select_without(deleted, task.request(&tenant, series_max, deadline), select).await?;
+        let request = SelectRequest { cut, ..task.request(&tenant, series_max, deadline) };
+        let series = deletions::select_without(deleted, request, select).await?;
         task.evaluate(series).await
     }
 

@@ -62,7 +62,9 @@ impl Guard {
         let route = routes::route(request.method(), request.uri().path());
         if route == Some(Route::Needs(Need::Permission(Permission::Write))) {
             self.apply_thanos_header(in_force, request.headers_mut(), login);
-            if let Ok(Some((_, token))) = identity::token(&in_force.loaded, request.headers()) {
+            if let Ok(Some((_, token))) = identity::token(&in_force.loaded, request.headers())
+                && in_force.loaded.file.enabled
+            {
                 request.extensions_mut().insert(TokenName(token.name.clone()));
             }
         }

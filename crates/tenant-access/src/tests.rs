@@ -471,7 +471,7 @@ async fn while_files_differ_a_rejection_by_the_file_is_a_503() {
             ("POST /api/v1/write", &[(ORG, "new")], forbidden, "not in the tenants file"),
             ("POST /api/v1/write", &[READER], forbidden, "lacks the right"),
             ("POST /api/v1/write", &[WRITER], 200, "tenant a"),
-            ("GET /metrics", &[READER], 403, "for operators"),
+            ("GET /api/v1/status/cluster", &[READER], 403, "for operators"),
         ];
         node.check(NotNeeded, cases).await;
     }

@@ -148,9 +148,8 @@ fn check(
         check_discoveries(&alertmanager.service_discoveries, checks.syntax_only, named, &mut check, warnings)?;
     }
     (targets.supported)(config)?;
-    for UnsupportedBlock { block, jobs } in (targets.without_effect)(config) {
-        let of_jobs = if jobs.is_empty() { String::new() } else { format!(" (jobs: {})", jobs.join(", ")) };
-        warnings.push(format!("{block}{of_jobs} is not supported by Narthex and has no effect"));
+    for UnsupportedBlock { block, .. } in (targets.without_effect)(config) {
+        warnings.push(format!("{block} is not supported by Narthex and has no effect"));
     }
     Ok(ConfigReferences { rule_files, jobs: config.scrape_configs.clone() })
 }

@@ -43,7 +43,7 @@ pub fn job(
         Err(problem) => return writeln!(console.err, "Cannot load config {problem}").map(|()| None),
     };
     for block in unsupported.iter().filter(|block| block.jobs.iter().any(|job| job == name)) {
-        writeln!(console.err, "  WARNING: {} is not supported yet and does nothing", block.block)?;
+        writeln!(console.err, "  WARNING: {} is not supported, so the server rejects this file", block.block)?;
     }
     let job = jobs.iter().find(|job| job.job_name == name).cloned();
     if job.is_none() {

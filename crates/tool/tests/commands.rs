@@ -70,7 +70,9 @@ fn check_rules(folder: &Folder, file: &str, options: &str) -> (CommandOutcome, S
 fn a_missing_mechanism_of_discovery_is_named_for_its_job() {
     let jobs = "scrape_configs: [{job_name: a, aws_sd_configs: [{role: rds}]}, {job_name: b}]";
     let folder = Folder::with(&[("p.yml", jobs)]);
-    for (job, expected) in [("a", "  WARNING: aws_sd_configs is not supported yet and does nothing\n"), ("b", "")] {
+    for (job, expected) in
+        [("a", "  WARNING: aws_sd_configs is not supported, so the server rejects this file\n"), ("b", "")]
+    {
         let (_, _, warnings) = folder.run(|console| {
             assert!(check_discovery::job(&folder.path("p.yml"), job, &|_| None, None, console).unwrap().is_some());
             CommandOutcome::Good

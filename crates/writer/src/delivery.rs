@@ -123,13 +123,14 @@ impl<'a> WriteDelivery<'a> {
         encoded: Vec<EncodedBatch>,
         coalesce: Coalesce,
         now: TimestampMs,
+        visible_from: Option<TimestampMs>,
     ) -> Result<WriteDelivery<'a>, AppendError> {
         let mut parts = Vec::with_capacity(encoded.len());
         let mut batches = Vec::with_capacity(encoded.len());
         for EncodedBatch { header, bytes, sample_count, histogram_count, defined } in encoded {
             let group = GroupId(header.group);
             parts.push(Part { key: (group, header.seq), sample_count, histogram_count, defined });
-            batches.push((group, parse(bytes)?));
+            batches.push((group, parse(bytes)?.with_visible_from(visible_from)));
         }
         let mut caller_calls = CallerCalls::default();
         let submitted = outgoing.submit(batches, coalesce, now, &mut caller_calls);
@@ -242,7 +243,7 @@ impl<'a> WriteDelivery<'a> {
         let batch = match rest.batch {
             None => None,
             Some((bytes, defined)) => {
-                let batch = parse(bytes)?;
+                let batch = parse(bytes)?.with_visible_from(batch.visible_from());
                 let sample_count = before.sample_count.saturating_sub(rest.sample_count);
                 let histogram_count = before.histogram_count.saturating_sub(rest.histogram_count);
                 self.parts.push(Part { key: (group, batch.key().seq), sample_count, histogram_count, defined });

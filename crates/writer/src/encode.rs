@@ -9,6 +9,7 @@ use model::{FloatHistogram, Histogram, Labels, Metadata, PartitionId, SampleValu
 use storage::{Appender, RejectReason, Rejection};
 
 use crate::known::{SeenSeries, UnknownSeries};
+use crate::late::{LateSamples, SampleTime};
 use crate::routing::Routing;
 
 /// A batch is finished at this length: whatever one more series adds still fits into [`BATCH_BYTES_MAX`].
@@ -101,6 +102,11 @@ pub(crate) struct SampleSink<'a> {
     defined_in: Option<usize>,
     /// Series whose exemplars are dropped: rejected ones given by id, and unknown ones with only rejected samples.
     rejected: HashSet<SeriesId>,
+    in_order_only: Vec<SampleTime>,
+    /// Those of `in_order_only` that are left out.
+    late: Option<&'a LateSamples>,
+    late_count: u64,
+    late_histogram_count: u64,
 }
 
 /// A batch that is ready to send.
@@ -120,6 +126,11 @@ pub(crate) struct EncodedRequest {
     pub(crate) exemplar_count: u64,
     /// How many of the requested definitions the source did not have.
     pub(crate) undefined: usize,
+    /// The staleness markers and start zeros.
+    pub(crate) in_order_only: Vec<SampleTime>,
+    /// How many of those were left out, and how many of these are histograms.
+    pub(crate) late_count: u64,
+    pub(crate) late_histogram_count: u64,
 }
 
 impl Appender for SampleSink<'_> {
@@ -204,6 +215,9 @@ impl Appender for SampleSink<'_> {
             self.reject_time(id, timestamp);
             return;
         }
+        if SampleValue::Float(value).is_stale() && self.is_late(id, timestamp, false) {
+            return;
+        }
         let (slot, partition) = self.prepare_batch(id, timestamp);
         let open = &mut self.open[slot];
         open.builder.push(partition, id, timestamp, value);
@@ -234,6 +248,9 @@ impl Appender for SampleSink<'_> {
             self.reject(RejectReason::InvalidHistogram, 1, || why.to_string());
             return;
         }
+        if stale && self.is_late(id, timestamp, true) {
+            return;
+        }
         let bytes = histogram_bytes_max(&value);
         if bytes > HISTOGRAM_BYTES_MAX {
             let why = || format!("a histogram of {bytes} bytes is longer than {HISTOGRAM_BYTES_MAX}");
@@ -246,6 +263,12 @@ impl Appender for SampleSink<'_> {
         open.builder.value(partition, id, timestamp, &value);
         open.sample_count += 1;
         open.histogram_count += 1;
+    }
+
+    fn start_zero(&mut self, id: SeriesId, timestamp: i64, zero: SampleValue) {
+        if !self.is_late(id, timestamp, !matches!(zero, SampleValue::Float(_))) {
+            self.histogram(id, timestamp, zero);
+        }
     }
 
     fn exemplar(&mut self, id: SeriesId, timestamp: i64, value: f64, labels: &Labels) {
@@ -307,7 +330,30 @@ impl<'a> SampleSink<'a> {
             defined_now: None,
             defined_in: None,
             rejected: HashSet::new(),
+            in_order_only: Vec::new(),
+            late: None,
+            late_count: 0,
+            late_histogram_count: 0,
         }
+    }
+
+    pub(crate) fn without(self, late: &'a LateSamples) -> SampleSink<'a> {
+        SampleSink { late: Some(late), ..self }
+    }
+
+    /// Records a sample that is right only in order. Returns whether it is left out.
+    #[cold]
+    fn is_late(&mut self, id: SeriesId, timestamp: i64, is_histogram: bool) -> bool {
+        let sample = (id, TimestampMs(timestamp));
+        let is_late = self.late.is_some_and(|late| late.contains(&sample));
+        if is_late {
+            self.note_rejected_sample(id);
+            self.late_count += 1;
+            self.late_histogram_count += u64::from(is_histogram);
+        } else {
+            self.in_order_only.push(sample);
+        }
+        is_late
     }
 
     #[inline]
@@ -439,6 +485,9 @@ impl<'a> SampleSink<'a> {
             rejections: self.rejections.into_values().collect(),
             exemplar_count: self.exemplar_count,
             undefined: if let EncodePass::DefinitionsOnly(wanted, _) = &self.pass { wanted.len() } else { 0 },
+            in_order_only: self.in_order_only,
+            late_count: self.late_count,
+            late_histogram_count: self.late_histogram_count,
         };
         (encoded, SinkBuffers { open: self.open, scratch: self.scratch, seen: self.seen })
     }

@@ -15,6 +15,7 @@ mod backlog;
 mod delivery;
 mod encode;
 mod known;
+mod late;
 mod metrics;
 mod outgoing;
 mod push_rejections;

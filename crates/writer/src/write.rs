@@ -24,6 +24,7 @@ use crate::delivery::{NotDelivered, WriteDelivery, parse};
 use crate::encode::{AcceptedRange, EncodePass, EncodedBatch, EncodedRequest, SampleSink, SinkBuffers};
 use crate::known::KNOWN_SERIES_BYTES;
 use crate::known::WhenFull;
+use crate::late::{self, LateSamples};
 use crate::outgoing::{Coalesce, LimitedSeries, Outgoing, Shortage, Stats};
 use crate::rejections::{RejectedRequest, RejectionReports};
 use crate::routing::Routing;
@@ -125,6 +126,13 @@ pub enum Urgency {
     CanWait,
 }
 
+#[derive(Clone, Copy)]
+enum Origin<'a> {
+    Sender(&'a (dyn Display + Sync)),
+    Scrapes { visible_from: TimestampMs },
+    Other,
+}
+
 /// Writes samples to replicated groups of ingesters.
 ///
 /// [`Writer::new`] starts a task that applies new cluster maps and checks deadlines and resends. Each [`Writer::write`]
@@ -138,6 +146,7 @@ pub struct Writer {
     /// The out-of-order window. A reload of the configuration can change it.
     window_ms: AtomicI64,
     settled: Option<Clock>,
+    map: watch::Receiver<Arc<ClusterMap>>,
     backlog: WriterBacklog,
     shedding: Shedding,
     rejections: RejectionReports,
@@ -164,12 +173,13 @@ impl Writer {
         let first = map.borrow_and_update().clone();
         outgoing.follow(&first);
         let known = limits.memory.budget(MemoryPurpose::KnownSeries).reservation();
-        let clock = task::spawn("writer", run_timer(Arc::downgrade(&outgoing), map, known)).abort_handle();
+        let clock = task::spawn("writer", run_timer(Arc::downgrade(&outgoing), map.clone(), known)).abort_handle();
         let window_ms = AtomicI64::new(limits.window.0);
         Writer {
             outgoing,
             window_ms,
             settled: None,
+            map,
             backlog,
             shedding,
             rejections: RejectionReports::default(),
@@ -244,7 +254,19 @@ impl Writer {
         self.write_from(None, Urgency::Urgent, tenant, source, now).await
     }
 
-    /// Like [`Writer::write`]. The problem about rejected samples names `sender`.
+    /// Like [`Writer::write`], for scrapes. In a cluster, all their samples become visible at `visible_from`.
+    pub async fn write_scrapes(
+        &self,
+        tenant: &TenantId,
+        source: &(impl SampleSource + Sync + ?Sized),
+        now: TimestampMs,
+        visible_from: TimestampMs,
+    ) -> Result<AppendOutcome, AppendError> {
+        self.write_as(Origin::Scrapes { visible_from }, Urgency::Urgent, tenant, source, now).await
+    }
+
+    /// Like [`Writer::write`]. The problem about rejected samples names `sender`. A sender's staleness markers and start
+    /// zeros are left out if their series has later samples.
     pub async fn write_from(
         &self,
         sender: Option<&(dyn Display + Sync)>,
@@ -253,12 +275,24 @@ impl Writer {
         source: &(impl SampleSource + Sync + ?Sized),
         now: TimestampMs,
     ) -> Result<AppendOutcome, AppendError> {
+        self.write_as(sender.map_or(Origin::Other, Origin::Sender), urgency, tenant, source, now).await
+    }
+
+    async fn write_as(
+        &self,
+        origin: Origin<'_>,
+        urgency: Urgency,
+        tenant: &TenantId,
+        source: &(impl SampleSource + Sync + ?Sized),
+        now: TimestampMs,
+    ) -> Result<AppendOutcome, AppendError> {
+        let sender = if let Origin::Sender(sender) = origin { Some(sender) } else { None };
         self.backlog.confirm(now).await;
         let outcome = tokio::select! {
             // Cancel-safe because a dropped delivery abandons its request, and the sender retries.
             biased;
             rejection = self.shedding.wait_until_shed(tenant), if sender.is_some() => return Err(rejection),
-            outcome = self.write_admitted(urgency, tenant, source, self.admission(now)) => outcome?,
+            outcome = self.write_admitted(origin, urgency, tenant, source, self.admission(now)) => outcome?,
         };
         self.rejections.report(&outcome.rejections, &RejectedRequest { tenant, source, sender }, now);
         Ok(outcome)
@@ -266,26 +300,40 @@ impl Writer {
 
     async fn write_admitted(
         &self,
+        origin: Origin<'_>,
         mut urgency: Urgency,
         tenant: &TenantId,
         source: &(impl SampleSource + Sync + ?Sized),
         admission: AcceptedRange,
     ) -> Result<AppendOutcome, AppendError> {
-        let mut coalesce = Coalesce::Yes;
+        // A combined batch has one time from which it is visible. The scraper has combined its scrapes already.
+        let (mut coalesce, visible_from) = match origin {
+            Origin::Scrapes { visible_from } => (Coalesce::No, Some(visible_from)),
+            Origin::Sender(_) | Origin::Other => (Coalesce::Yes, None),
+        };
         let mut when_full = WhenFull::AssumeKnown;
         let mut failure = "a replica keeps asking for definitions of series that the request no longer has";
         for _ in 0..ATTEMPTS_MAX {
             let of_cluster = self.outgoing.routing().map_err(|e| AppendError::Unavailable(e.to_string()))?;
             let routing = of_cluster.for_tenant(tenant);
             let mut encoding = Some(self.outgoing.encoding_started(tenant));
-            let encoded = self.encode(&routing, tenant, source, admission, when_full)?;
+            let mut encoded = self.encode(&routing, tenant, source, admission, when_full, &LateSamples::default())?;
+            if matches!(origin, Origin::Sender(_)) && !encoded.in_order_only.is_empty() && !source.was_held() {
+                drop(encoding.take());
+                let map = self.map.borrow().clone();
+                let late = late::find(&map, &*self.outgoing.members, &routing, tenant, &encoded.in_order_only).await;
+                if !late.is_empty() {
+                    encoded = self.encode(&routing, tenant, source, admission, when_full, &late)?;
+                }
+            }
             if encoded.rejections.iter().any(|rejection| rejection.reason == RejectReason::TooOld) {
                 drop(encoding.take());
                 self.check_for_outage(tenant, admission).await?;
             }
             let mut outcome = AppendOutcome {
-                stored_samples: 0,
-                stored_histograms: 0,
+                // The sender must not take them for rejected.
+                stored_samples: encoded.late_count,
+                stored_histograms: encoded.late_histogram_count,
                 stored_exemplars: encoded.exemplar_count,
                 rejections: encoded.rejections,
                 limited_series: Vec::new(),
@@ -303,7 +351,7 @@ impl Writer {
                     Urgency::CanWait | Urgency::Urgent => coalesce,
                 };
                 let now = admission.newest - self.limits.ahead;
-                let delivery = WriteDelivery::begin(&self.outgoing, &routing, step, of_step, now)?;
+                let delivery = WriteDelivery::begin(&self.outgoing, &routing, step, of_step, now, visible_from)?;
                 drop(encoding.take());
                 match delivery.run(&define).await {
                     Ok(delivered) => {
@@ -364,15 +412,17 @@ impl Writer {
         source: &(impl SampleSource + ?Sized),
         admission: AcceptedRange,
         when_full: WhenFull,
+        late: &LateSamples,
     ) -> Result<EncodedRequest, AppendError> {
         let buffers = self.buffers.lock().pop().unwrap_or_default();
-        let (encoded, buffers) = self.walk(routing, tenant, source, admission, EncodePass::AssumeKnown, buffers)?;
+        let (encoded, buffers) =
+            self.walk(routing, tenant, source, (admission, late), EncodePass::AssumeKnown, buffers)?;
         let unknown = routing.known.unknown(&buffers.seen, when_full);
         let (encoded, buffers) = if unknown.is_empty() {
             (encoded, buffers)
         } else {
             drop(encoded);
-            self.walk(routing, tenant, source, admission, EncodePass::DefineUnknown(unknown), buffers)?
+            self.walk(routing, tenant, source, (admission, late), EncodePass::DefineUnknown(unknown), buffers)?
         };
         self.return_buffers(buffers);
         Ok(encoded)
@@ -391,7 +441,8 @@ impl Writer {
         let buffers = self.buffers.lock().pop().unwrap_or_default();
         let pass = EncodePass::DefinitionsOnly(ids.iter().copied().collect(), slot);
         let everything = AcceptedRange { oldest: TimestampMs::MIN, newest: TimestampMs::MAX };
-        let (encoded, buffers) = self.walk(routing, tenant, source, everything, pass, buffers).ok()?;
+        let (encoded, buffers) =
+            self.walk(routing, tenant, source, (everything, &LateSamples::default()), pass, buffers).ok()?;
         self.return_buffers(buffers);
         let batches = encoded.batches.into_iter().map(|batch| parse(batch.bytes).ok());
         if encoded.undefined == 0 { batches.collect() } else { None }
@@ -409,13 +460,14 @@ impl Writer {
         routing: &Routing,
         tenant: &TenantId,
         source: &(impl SampleSource + ?Sized),
-        admission: AcceptedRange,
+        (admission, late): (AcceptedRange, &LateSamples),
         pass: EncodePass,
         buffers: SinkBuffers,
     ) -> Result<(EncodedRequest, SinkBuffers), AppendError> {
         let mut next_header = |group| self.outgoing.next_header(group);
         let epoch = routing.known.epoch();
-        let mut sink = SampleSink::new(tenant, routing, admission, pass, epoch, &mut next_header, buffers);
+        let mut sink =
+            SampleSink::new(tenant, routing, admission, pass, epoch, &mut next_header, buffers).without(late);
         source.walk(&mut sink).map_err(AppendError::Malformed)?;
         Ok(sink.finish())
     }

@@ -7,7 +7,7 @@
 {{- $hasBucket := include "narthex.bucketSecret" . }}
 {{- if and $isEqual (not $hasBucket) }}{{ fail "three pods need a bucket: set bucket or bucketSecret" }}{{ end }}
 
-{{- $flags := list "--storage.path=/data" (print "--storage.tsdb.retention.time=" (.Values.retention.time | default "15d")) }}
+{{- $flags := list "--storage.path=/data" (print "--storage.tsdb.retention.time=" (.Values.retention.time | default (ternary "15d" "0s" (empty $hasBucket)))) }}
 {{- if .Values.retention.size }}
 {{- $flags = append $flags (print "--storage.tsdb.retention.size=" .Values.retention.size) }}
 {{- else if not $hasBucket }}

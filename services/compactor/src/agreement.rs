@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::{Bucket, NodeRetention};
-use cluster::{ClusterId, ClusterMap, NodeId, NodeState, Role, Roles, names};
+use cluster::{ClusterMap, NodeId, NodeState, Role, Roles, names};
 use config::ByteSize;
 use health::{Problem, ProblemName};
 use model::DurationMs;
@@ -30,16 +30,11 @@ pub struct OwnRetention {
     pub time: DurationMs,
     /// Retention by size. Zero means no limit.
     pub size: ByteSize,
-    /// Whether `time` is the default of a single process.
-    pub is_default: bool,
 }
 
 impl OwnRetention {
-    /// The retention of this node in a cluster. The default applies only if all-in-one nodes founded the cluster: a
-    /// cluster of separate roles keeps its blocks forever, and the default would delete them.
-    fn in_cluster(self, cluster: Option<ClusterId>) -> NodeRetention {
-        let holds = !self.is_default || cluster.is_some_and(ClusterId::is_all_in_one);
-        NodeRetention { time_ms: Some(self.time.0).filter(|ms| holds && *ms > 0), bytes: self.size.as_limit() }
+    fn record(self) -> NodeRetention {
+        NodeRetention { time_ms: Some(self.time.0).filter(|ms| *ms > 0), bytes: self.size.as_limit() }
     }
 }
 
@@ -81,16 +76,7 @@ impl RetentionAgreement {
     /// Logs the retention of this node, and reads those of the others. Call it when the node has joined, before the
     /// first round: a round without a retention drops the announced removals.
     pub async fn start(&self) {
-        let wanted = (self.wanted)();
-        let own = wanted.in_cluster(self.map.borrow().cluster());
-        let reason = match (wanted.is_default, own.time_ms) {
-            (false, _) => "",
-            (true, Some(_)) => ", the default in a cluster that nodes with all roles have founded",
-            (true, None) => {
-                ", because separate roles have founded this cluster; --storage.tsdb.retention.time sets a limit"
-            }
-        };
-        info!("the retention of this node is {}{reason}", describe(own));
+        info!("the retention of this node is {}", describe((self.wanted)().record()));
         self.refresh().await;
     }
 
@@ -121,7 +107,7 @@ impl RetentionAgreement {
     fn current(&self) -> (Arc<ClusterMap>, Records) {
         let map = self.map.borrow().clone();
         let mut records = self.records.lock().clone();
-        records.insert(self.own.clone(), (self.wanted)().in_cluster(map.cluster()));
+        records.insert(self.own.clone(), (self.wanted)().record());
         (map, records)
     }
 
@@ -134,7 +120,7 @@ impl RetentionAgreement {
     async fn exchange_records(&self) -> Result<(), bucket::Error> {
         let map = self.map.borrow().clone();
         let Some(cluster) = map.cluster().filter(|_| has_equal_nodes(&map)) else { return Ok(()) };
-        let own = (self.wanted)().in_cluster(Some(cluster));
+        let own = (self.wanted)().record();
         let cluster = cluster.to_string();
         let records = self.bucket.node_retentions(&cluster).await?;
         self.records.lock().clone_from(&records);
@@ -227,6 +213,7 @@ fn describe(retention: NodeRetention) -> String {
 
 #[cfg(test)]
 mod tests {
+    use cluster::ClusterId;
     use cluster::{Address, ClusterCommand, Incarnation, ReplicatedState, Zone};
 
     use super::*;
@@ -277,9 +264,8 @@ mod tests {
             describe(self.started(name, days).await.in_force())
         }
 
-        /// 15 days are the default.
         async fn started(&self, name: &str, days: i64) -> Arc<RetentionAgreement> {
-            let wanted = OwnRetention { time: DurationMs::hours(24 * days), size: ByteSize(0), is_default: days == 15 };
+            let wanted = OwnRetention { time: DurationMs::hours(24 * days), size: ByteSize(0) };
             let bucket = Bucket::local(self.folder.path()).unwrap();
             let health = health::ProblemRegistry::default();
             let agreement =
@@ -295,7 +281,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_longest_retention_holds_also_after_its_node_has_left() {
-        let mut fixture = Fixture::new(ClusterId::new_all_in_one(7));
+        let mut fixture = Fixture::new(ClusterId(7));
         assert_eq!(fixture.start("a", 30).await, "for ever", "that of b is not known");
         assert_eq!(fixture.start("b", 15).await, "30d");
         assert_eq!(fixture.start("a", 3).await, "15d");
@@ -310,7 +296,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_record_of_a_new_node_is_read_before_the_next_interval() {
-        let mut fixture = Fixture::new(ClusterId::new_all_in_one(7));
+        let mut fixture = Fixture::new(ClusterId(7));
         fixture.start("b", 15).await;
         let a = fixture.started("a", 15).await;
         let wake = Arc::new(Notify::new());
@@ -324,19 +310,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_without_a_record_suspends_the_retention_and_leaves_the_recorded_one() {
-        let agreement = Fixture::new(ClusterId::new_all_in_one(7)).started("a", 30).await;
+        let agreement = Fixture::new(ClusterId(7)).started("a", 30).await;
         let of_flags =
             CompactorPolicy::for_cluster(DurationMs::ZERO, ByteSize(0), DurationMs::ZERO, ByteSize(0)).unwrap();
         let policy = agreement.apply_to(of_flags);
         assert_eq!((policy.retention, policy.recorded_retention), (None, Some(DurationMs::hours(24 * 30))));
-    }
-
-    #[tokio::test]
-    async fn the_default_holds_only_in_a_cluster_that_equal_nodes_have_founded() {
-        for (cluster, expected) in [(ClusterId::new_all_in_one(7), "15d"), (ClusterId(7), "for ever")] {
-            let fixture = Fixture::new(cluster);
-            fixture.start("a", 15).await;
-            assert_eq!(fixture.start("b", 3).await, expected);
-        }
     }
 }

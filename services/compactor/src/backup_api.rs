@@ -29,7 +29,8 @@ const FILES: &str = "/api/v1/backup/blocks/{block}";
 const FILE: &str = "/api/v1/backup/blocks/{block}/{*path}";
 const EMPTIED: &str = "/api/v1/backup/emptied/{block}";
 const COMPLETE: &str = "/api/v1/backup/complete";
-/// This route is outside `/api/v1/backup`, because it is for operators only.
+/// These routes are outside `/api/v1/backup`, because they are for operators only.
+const LOSSES: &str = "/api/v1/admin/losses";
 const UNLISTED: &str = "/api/v1/status/tenants/unlisted";
 
 /// Maximum number of concurrent requests. Each holds a piece of a file, or a list of blocks.
@@ -54,6 +55,8 @@ enum ApiError {
     Busy,
     #[error("the tenant has no such block, or the block no such file")]
     NotFound,
+    #[error("the body must be a list of at most {} pairs of milliseconds", cluster::Holes::PER_GROUP_MAX)]
+    Losses,
     #[error(transparent)]
     Contents(#[from] ContentsError),
     #[error("{}", bucket_message(.0))]
@@ -79,6 +82,7 @@ impl BackupSource {
             .route(FILE, get(file))
             .route(EMPTIED, get(emptied))
             .route(COMPLETE, post(complete))
+            .route(LOSSES, post(record_losses))
             .route(UNLISTED, get(unlisted_tenants))
             .with_state(api)
     }
@@ -124,6 +128,15 @@ async fn emptied(State(api): State<Arc<Api>>, caller: Caller, Path(block): Path<
     let block = block.parse().map_err(|_| ApiError::NotFound)?;
     let is_emptied = api.source.blocks.bucket().is_emptied(&api.cluster()?, block).await?;
     Ok(as_json(StatusCode::OK, &json!({ "status": "success", "data": is_emptied })))
+}
+
+async fn record_losses(State(api): State<Arc<Api>>, body: axum::body::Bytes) -> Result<StatusCode, ApiError> {
+    let losses: Vec<(i64, i64)> = serde_json::from_slice(&body).map_err(|_| ApiError::Losses)?;
+    if losses.len() > cluster::Holes::PER_GROUP_MAX {
+        return Err(ApiError::Losses);
+    }
+    api.source.record_losses(&losses).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 async fn complete(State(api): State<Arc<Api>>, caller: Caller) -> Result<StatusCode, ApiError> {
@@ -196,6 +209,7 @@ impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let (status, kind) = match &self {
             ApiError::Denied(denied) => (denied.status(), "bad_data"),
+            ApiError::Losses => (StatusCode::BAD_REQUEST, "bad_data"),
             ApiError::NotFound => (StatusCode::NOT_FOUND, "not_found"),
             ApiError::Busy => (StatusCode::TOO_MANY_REQUESTS, "unavailable"),
             ApiError::Contents(_) | ApiError::Bucket(_) | ApiError::Meta(_) => {

@@ -26,6 +26,8 @@ pub struct BackupSource {
     /// The time before which all samples are in the bucket, if it is known.
     pub complete_before: Box<dyn Fn() -> Option<TimestampMs> + Send + Sync>,
     pub wall_clock: Clock,
+    /// How long it takes until all nodes read an uploaded block.
+    pub spreads_within: std::time::Duration,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +47,19 @@ pub(crate) enum ContentsError {
 }
 
 impl BackupSource {
+    /// Records the losses of a server whose backup is restored, so that queries go on warning about them.
+    pub(crate) async fn record_losses(&self, losses: &[(i64, i64)]) -> Result<(), ContentsError> {
+        let group = self.map.borrow().groups().first().map(cluster::Group::id).ok_or(ContentsError::NotKnownYet)?;
+        for (mint, maxt) in losses.iter().filter(|(mint, maxt)| mint < maxt) {
+            let hole = cluster::Hole { group, range: TimeRange::new(TimestampMs(*mint), TimestampMs(*maxt)) };
+            self.control_plane
+                .propose(cluster::ClusterCommand::RecordHole(hole))
+                .await
+                .map_err(ContentsError::ControlPlane)?;
+        }
+        Ok(())
+    }
+
     /// Reads in the order in which samples move on: a deletion leaves the map after its samples have left the blocks,
     /// and a range counts as complete after its blocks are in the bucket.
     pub(crate) async fn contents(&self, tenant: &TenantId) -> Result<TenantContents, ContentsError> {
@@ -95,6 +110,7 @@ impl BackupSource {
             holes: map.holes().iter().map(|hole| (hole.range.mint.0, hole.range.maxt.0)).collect(),
             expired_before: expired.before(tenant.as_str()).filter(|before| *before > i64::MIN),
             foreign: self.blocks.foreign(tenant, TimeRange::new(TimestampMs::MIN, TimestampMs::MAX)),
+            spreads_within_ms: self.spreads_within.as_millis() as u64,
             ..TenantContents::default()
         })
     }

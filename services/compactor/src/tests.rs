@@ -235,6 +235,7 @@ async fn read(blocks: &dyn Queryable) -> (Samples, usize) {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     };
     let selection = blocks.select(request);
     let batches: Vec<SeriesBatch> = selection.try_collect().await.unwrap();

@@ -23,7 +23,7 @@ use process::{Process, clock};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use server::{ConnectionPin, RequestClient};
+use server::RequestClient;
 use storage::{AppendError, AppendOutcome};
 
 use crate::Distributor;
@@ -71,7 +71,6 @@ pub(crate) struct OtlpReceiver {
 /// A decompressed request.
 struct Upload<'a> {
     sender: &'a WriteSender,
-    connection: &'a ConnectionPin,
     body: &'a [u8],
     format: OtlpFormat,
 }
@@ -190,7 +189,6 @@ impl OtlpReceiver {
         request: Request,
     ) -> Result<(AppendOutcome, TranslationReport), WriteRejection> {
         let sender = WriteSender::from_request(&request);
-        let connection = request.extensions().get::<ConnectionPin>().cloned().unwrap_or_default();
         let encoding = OtlpEncoding::from_request(&request).map_err(AppendError::Malformed)?;
         let mut share = distributor.budget.reservation(&tenant.id);
         let mut body = distributor.upload(request, &mut share).await?;
@@ -202,7 +200,7 @@ impl OtlpReceiver {
             let mut reserve =
                 |bytes| worker.block_on(worker.release_cpu_if_pending(distributor.reserve(&mut share, bytes)));
             let body = compression.undo(body, &mut reserve)?;
-            let upload = Upload { sender: &sender, connection: &connection, body: &body, format: encoding.format };
+            let upload = Upload { sender: &sender, body: &body, format: encoding.format };
             self.write(distributor, tenant, worker, &upload, &mut reserve)
         };
         distributor.on_thread(tenant, len, work).await
@@ -217,7 +215,7 @@ impl OtlpReceiver {
         upload: &Upload<'_>,
         reserve: &mut dyn FnMut(usize) -> Result<(), WriteRejection>,
     ) -> Result<(AppendOutcome, TranslationReport), WriteRejection> {
-        let Upload { sender, connection, body, format } = *upload;
+        let Upload { sender, body, format } = *upload;
         let now = clock::now();
         let config = self.config.lock().clone();
         let accepted = distributor.accepted(now);
@@ -244,10 +242,6 @@ impl OtlpReceiver {
         };
         let translated = message.and_then(|message| {
             let mut samples = otlp::translate(message, settings, &mut translation_memory)?;
-            if samples.needs_totals() {
-                // A new connection may reach another node, whose totals would look like counter resets.
-                connection.pin();
-            }
             self.totals.add(&mut samples, &tenant.id, accepted, now, &mut translation_memory)?;
             Ok(samples)
         });

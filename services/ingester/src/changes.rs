@@ -63,12 +63,13 @@ impl Oldest {
 }
 
 /// Reports how a tenant's data in the head of `replica` has changed since a mark. Of the marks in `since`, only the one
-/// from this process run counts.
+/// from this process run counts. The new mark is before every batch that a query with the cut `cut` does not see.
 pub(crate) fn head_changes(
     shared: &PipelineShared,
     replica: Incarnation,
     tenant: &TenantId,
     since: &[WalMark],
+    cut: Option<TimestampMs>,
 ) -> HeadChanges {
     let AppliedChanges { run, by_tenant } = &shared.changes;
     let since = since.iter().find(|mark| mark.run == *run);
@@ -76,6 +77,8 @@ pub(crate) fn head_changes(
         (oldest.0.last().map_or(0, |(position, _)| *position), since.and_then(|mark| oldest.after(mark.position)))
     });
     // Read after the position, so that it covers all batches up to there.
+    let position =
+        cut.and_then(|cut| shared.head.first_hidden(cut)).map_or(position, |hidden| position.min(hidden - 1));
     let held_from = shared.head.time_bounds().map_or(TimestampMs::MAX, |(mint, _)| mint);
     HeadChanges { mark: WalMark { replica: replica.0, run: *run, position }, held_from, appended_from }
 }

@@ -155,6 +155,7 @@ impl Ingester {
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         };
         let selected = within(STATE_TIMEOUT, member.select(entry.clone(), request.clone())).await?;
         if let ReadReply::Stale(newer) = selected.reply {

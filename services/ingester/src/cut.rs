@@ -173,6 +173,7 @@ impl BlockCut<'_> {
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         };
         let selection = self.head.select(&request, order)?;
         Ok(if self.skip_corrupt { selection.without_corrupt() } else { selection })

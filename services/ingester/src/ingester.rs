@@ -219,7 +219,7 @@ impl Ingester {
             applied: AtomicU64::new(0),
             readable: watch::Sender::new(last),
             held: Mutex::default(),
-            holes: Mutex::default(),
+            holes_map: std::sync::OnceLock::new(),
             failures: Mutex::new(PipelineFailures::default()),
             logging: WaitTimer::default(),
             applying: WaitTimer::default(),
@@ -315,6 +315,16 @@ impl Ingester {
         *self.closed.lock()
     }
 
+    /// Tells the time from which no sample has left the head. A new disk has no record of that, so it is at most three
+    /// hours ago.
+    pub fn head_start(self: &Arc<Self>, clock: model::Clock) -> model::Clock {
+        let this = Arc::downgrade(self);
+        Arc::new(move || {
+            let closed = this.upgrade().and_then(|this| this.closed_ranges());
+            closed.map_or(TimestampMs::MIN, |closed| closed.before).max(clock() - model::DurationMs::hours(3))
+        })
+    }
+
     /// Records that at `now`, only these ranges had samples that are not in blocks or not freed.
     pub(crate) fn set_held_ranges(&self, held: &BTreeSet<TimestampMs>, now: TimestampMs) {
         let window = (self.window)();
@@ -360,14 +370,8 @@ impl Ingester {
         self.shared.lock().core.durable().clone()
     }
 
-    /// Sets the time ranges in which acknowledged samples were lost for good, as recorded in the cluster map. Responses
-    /// list them as warnings.
-    pub fn set_holes(&self, holes: Vec<TimeRange>) {
-        *self.shared.holes.lock() = holes;
-    }
-
     pub(crate) fn holes(&self) -> Vec<TimeRange> {
-        self.shared.holes.lock().clone()
+        self.shared.holes_map.get().map(|map| map.borrow().holes().for_group(self.group).to_vec()).unwrap_or_default()
     }
 
     /// The time range that is not in blocks yet. If the WAL is corrupt, samples of this range may be lost.

@@ -182,14 +182,14 @@ impl Member for Ingester {
         let pulls = self.pulls.clone();
         let replica = self.replica.incarnation;
         let checked = self.check_complete();
-        let ChangesRequest { tenant, range, since } = request;
+        let ChangesRequest { tenant, range, since, cut } = request;
         async move {
             checked?;
             let (until, vouched) = vouched(shared.clone(), pulls, entry.clone(), range).await;
             let reply =
                 shared.submit(ReplyWaiter::Read, |core, token| core.read(token, &entry, range.mint, range.maxt, until));
             let reply = reply.await.map_err(|_| RpcError(wal_failed(&shared).0))?;
-            Ok(Some(ChangesReply { reply, vouched, head: head_changes(&shared, replica, &tenant, &since) }))
+            Ok(Some(ChangesReply { reply, vouched, head: head_changes(&shared, replica, &tenant, &since, cut) }))
         }
         .boxed()
     }
@@ -243,6 +243,15 @@ impl Member for Ingester {
     fn metadata(&self, tenant: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
         let head = self.head().clone();
         blocking(move || head.metadata(&tenant)).boxed()
+    }
+
+    fn has_later_samples(
+        &self,
+        tenant: TenantId,
+        samples: Vec<(model::SeriesId, TimestampMs)>,
+    ) -> RpcFuture<Vec<bool>> {
+        let head = self.head().clone();
+        blocking(move || head.has_later_samples(&tenant, &samples)).boxed()
     }
 
     fn outage(&self) -> RpcFuture<Option<TimestampMs>> {

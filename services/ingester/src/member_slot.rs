@@ -168,6 +168,14 @@ impl Member for MemberSlot {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.metadata(tenant))
     }
 
+    fn has_later_samples(
+        &self,
+        tenant: TenantId,
+        samples: Vec<(model::SeriesId, TimestampMs)>,
+    ) -> RpcFuture<Vec<bool>> {
+        self.ingester().map_or_else(not_a_member, |ingester| ingester.has_later_samples(tenant, samples))
+    }
+
     fn outage(&self) -> RpcFuture<Option<TimestampMs>> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.outage())
     }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use batch::Batch;
 use head::{ApplyOutcome, Head, Refs};
-use model::{TimeRange, TimestampMs};
+use model::TimestampMs;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use process::task;
 use replication::replica::{ReplicaEffects, RequestToken};
@@ -74,8 +74,8 @@ pub(crate) struct PipelineShared {
     pub(crate) readable: watch::Sender<Position>,
     /// The first positions that readers of the WAL still need, by the name of the reader.
     pub(crate) held: Mutex<BTreeMap<String, Position>>,
-    /// Time ranges in which acknowledged samples were lost for good.
-    pub(crate) holes: Mutex<Vec<TimeRange>>,
+    /// In a single process: the map with the recorded losses. In a cluster, queriers read them.
+    pub(crate) holes_map: std::sync::OnceLock<watch::Receiver<Arc<cluster::ClusterMap>>>,
     pub(crate) failures: Mutex<PipelineFailures>,
     pub(crate) logging: WaitTimer,
     pub(crate) applying: WaitTimer,

@@ -103,12 +103,17 @@ impl Queryable for Ingester {
 
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
         let mut revision = Revision::default();
-        revision.add_head(head_changes(&self.shared, self.replica.incarnation, &request.tenant, &request.since), 0);
+        revision
+            .add_head(head_changes(&self.shared, self.replica.incarnation, &request.tenant, &request.since, None), 0);
         futures::future::ready(self.lost(request.range).is_empty().then_some(revision)).boxed()
     }
 
     fn can_narrow(&self, _: &SelectRequest) -> bool {
         true
+    }
+
+    fn cut(&self) -> Option<storage::WriteCut> {
+        Some(storage::WriteCut::Position(self.head().applied()))
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
@@ -152,7 +157,8 @@ impl Ingester {
         list: impl FnOnce(&Head, &LabelQuery) -> Result<Vec<String>, SelectError> + Send + 'static,
     ) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let head = self.head().clone();
-        let warnings = self.lost(query.range);
+        let missing = Missing::new();
+        self.lost(query.range).into_iter().for_each(|hole| missing.add_permanent(hole));
         let guard = self.reads.begin();
         async move {
             let _guard = guard;
@@ -167,7 +173,7 @@ impl Ingester {
                     listed.map_err(|e| SelectError::Unavailable(e.to_string()))?
                 }
             };
-            Ok(LabelQueryResult { values: values?, warnings })
+            Ok(LabelQueryResult { values: values?, missing })
         }
         .boxed()
     }

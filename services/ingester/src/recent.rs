@@ -69,6 +69,10 @@ impl Queryable for RecentQueryable {
         self.ingester.can_narrow(request)
     }
 
+    fn cut(&self) -> Option<storage::WriteCut> {
+        self.ingester.cut()
+    }
+
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.ingester.label_names(query)
     }

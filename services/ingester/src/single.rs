@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use cluster::{ClusterCommand, ClusterMap, Hole, Replica};
-use futures::FutureExt;
 use model::TimestampMs;
 use role_api::{Member, Members, RpcError, RpcFuture};
 use tokio::sync::watch;
@@ -21,22 +20,16 @@ impl Members for SingleMember {
 
 impl SingleMember {
     /// Records what a corrupt WAL has lost, and returns how to record later losses. `propose` applies a command to
-    /// `map`. The ingester gets all recorded losses, so that query results warn about them.
+    /// `map`. The ingester reads all recorded losses there, so that query results warn about them.
     pub async fn record_losses(
         &self,
         map: watch::Receiver<Arc<ClusterMap>>,
         propose: impl Fn(ClusterCommand) -> RpcFuture<()> + Send + Sync + 'static,
         now: TimestampMs,
     ) -> Result<RecordLoss, RpcError> {
-        let ingester = self.0.clone();
         let group = self.0.entry().id();
-        let copy_holes = move || ingester.set_holes(map.borrow().holes().for_group(group).to_vec());
-        copy_holes();
-        let record: RecordLoss = Arc::new(move |range| {
-            let recorded = propose(ClusterCommand::RecordHole(Hole { group, range }));
-            let copy_holes = copy_holes.clone();
-            async move { recorded.await.map(|()| copy_holes()) }.boxed()
-        });
+        self.0.shared.holes_map.get_or_init(|| map);
+        let record: RecordLoss = Arc::new(move |range| propose(ClusterCommand::RecordHole(Hole { group, range })));
         if !self.0.recovery().lost.is_empty() {
             record(self.0.unclosed_range(now)).await?;
             snapshot_after_loss(&self.0).await;

@@ -81,6 +81,7 @@ fn request() -> SelectRequest {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 
@@ -472,6 +473,7 @@ async fn few_series_need_no_other_thread_unless_their_sealed_chunks_may_be_on_di
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     };
     // Without a runtime, requesting a thread panics.
     let without_runtime =

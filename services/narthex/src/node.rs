@@ -112,6 +112,7 @@ impl Basics {
         let config = setup.config.as_ref().map(load).transpose()?;
         if let Some(config) = &config {
             reload_together(config, &access);
+            active_config::check_supported(&config.config(), &environment::proxies())?;
             if setup.roles == Roles::ALL {
                 active_config::check_clients(&config.config(), &environment::proxies())?;
             }

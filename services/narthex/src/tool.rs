@@ -412,7 +412,7 @@ impl CheckConfig {
             supported: &|config| {
                 let proxies = environment::proxies();
                 let checked = active_config::check_clients(config, &proxies);
-                checked.and_then(|()| active_config::check_remote_write(config, &proxies)).map_err(|e| e.to_string())
+                checked.and_then(|()| active_config::check_supported(config, &proxies)).map_err(|e| e.to_string())
             },
             without_effect: &|config| {
                 active_config::unsupported(

@@ -98,6 +98,7 @@ impl ExemplarSource for Exemplars {
         tenant: &TenantId,
         range: TimeRange,
         sets: Vec<Vec<Matcher>>,
+        _: &storage::Missing,
     ) -> BoxFuture<'static, Result<Vec<ExemplarSeries>, SelectError>> {
         futures::future::ready(Ok(self.0.head().exemplars(tenant, range, &sets))).boxed()
     }

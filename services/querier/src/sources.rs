@@ -59,7 +59,12 @@ pub trait TargetSource: Send + Sync + 'static {
 /// Provides type, help text and unit of metric families.
 pub trait MetadataSource: Send + Sync + 'static {
     /// Metadata of all families, or only of `family`.
-    fn metadata(&self, tenant: &TenantId, family: Option<&str>) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>>;
+    fn metadata(
+        &self,
+        tenant: &TenantId,
+        family: Option<&str>,
+        missing: &storage::Missing,
+    ) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>>;
 }
 
 /// Provides the state of rules and alerts: of the process, or of a cluster ([`crate::ClusterRules`]).
@@ -76,6 +81,7 @@ pub trait ExemplarSource: Send + Sync + 'static {
         tenant: &TenantId,
         range: TimeRange,
         matcher_sets: Vec<Vec<Matcher>>,
+        missing: &storage::Missing,
     ) -> BoxFuture<'static, Result<Vec<ExemplarSeries>, SelectError>>;
 }
 

@@ -125,7 +125,7 @@ impl Queryable for Finite {
     /// The only name shows the limit of the query.
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let values = Vec::from_iter(query.limit.map(|limit| format!("limit_{limit}")));
-        Box::pin(async { Ok(LabelQueryResult { values, warnings: Vec::new() }) })
+        Box::pin(async { Ok(LabelQueryResult { values, ..LabelQueryResult::default() }) })
     }
 
     fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
@@ -151,7 +151,7 @@ impl Queryable for Wide {
     }
 
     fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
-        Box::pin(std::future::ready(Ok(LabelQueryResult { values: self.texts(), warnings: Vec::new() })))
+        Box::pin(std::future::ready(Ok(LabelQueryResult { values: self.texts(), ..LabelQueryResult::default() })))
     }
 
     fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {

@@ -35,7 +35,7 @@ pub struct Ruler {
 }
 
 impl Ruler {
-    /// Starts the voter, and adds its `services`. It evaluates no rules before [`Ruler::evaluate`].
+    /// Starts the voter, and adds its `services`. It has no rules before [`Ruler::set_rules`].
     pub async fn start(
         config: Config,
         own: ServingNode,

@@ -171,12 +171,13 @@ async fn write_or_buffer(
     let first = scrapes.first()?;
     debug_assert!(scrapes.iter().all(|scrape| scrape.tenant == first.tenant));
     let source = CoalescedScrapes(scrapes);
+    let visible_from = (shared.clock)() + storage::WriteCut::SCRAPE_DELAY;
     let mut pause = RETRY_PAUSE;
     let mut last_error: Option<AppendError> = None;
     for attempt in 1..=WRITE_ATTEMPTS_MAX {
         let epoch = shared.writer.epoch();
         // Cancel-safe because a write that timed out is not reported as stored.
-        let write = shared.writer.write(&first.tenant, &source, (shared.clock)());
+        let write = shared.writer.write_scrapes(&first.tenant, &source, (shared.clock)(), visible_from);
         match tokio::time::timeout_at(deadline, write).await {
             Ok(Ok(outcome)) => {
                 count_written(shared, &outcome, &first.rules.target_labels);

@@ -122,6 +122,7 @@ fn request(matchers: Vec<Matcher>) -> SelectRequest {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 

@@ -129,6 +129,24 @@ fn a_restore_replaces_a_marked_block_that_queries_still_read_but_not_its_deleted
 }
 
 #[test]
+fn a_restored_server_warns_about_the_samples_that_the_saved_one_had_lost() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let folder = folder.path();
+    let lost_ms = now_ms() - DAY_MS;
+    let mut source = setup(folder, "source")?.start()?;
+    push(&mut source.client, "early", 1.0)?;
+    post(&mut source, "/api/v1/admin/losses", &format!("[[{lost_ms}, {}]]", lost_ms + 1000))?;
+    tool(folder, &format!("backup {} backup", url(&source)), 0, "")?;
+    let mut restored = setup(folder, "restored")?.start()?;
+    tool(folder, &format!("restore {} backup", url(&restored)), 0, "")?;
+    for (at_ms, warnings) in [(lost_ms, 1), (now_ms(), 0)] {
+        let found = api::query(&mut restored.client, "early", at_ms)?;
+        ensure!(found.annotations.len() == warnings, "{found:?}");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_restore_names_a_deletion_of_another_server_that_is_older_than_the_backup() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let folder = folder.path();

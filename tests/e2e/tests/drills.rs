@@ -129,5 +129,6 @@ fn the_drills_of_the_documentation_end_with_all_that_survived() -> Result<()> {
         drills.run(script)?;
     }
     drills.check("old", old, Some(1.0), None)?;
-    drills.check("newest", newest, Some(1.0), None)
+    // The backup has the record of the earlier losses.
+    drills.check("newest", newest, Some(1.0), lost)
 }

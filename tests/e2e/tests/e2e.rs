@@ -37,6 +37,7 @@ mod cluster_voters;
 mod comparing;
 mod converting;
 mod corrupt_files;
+mod defaults;
 mod deleting;
 #[cfg(target_os = "linux")]
 mod demo;

@@ -86,7 +86,7 @@ fn three_nodes_do_all_work_and_a_rolling_restart_fails_no_write() -> Result<()> 
     cluster.start_all()?;
     until_scraped(&cluster, "all-1")?;
     wait::until("the alert fires", PATIENCE, || Ok((alert_starts(&alertmanager) > 0).then_some(())))?;
-    cluster.until_logged("all-1", &["the retention of this node is 15d, the default"])?;
+    cluster.until_logged("all-1", &["the retention of this node is for ever"])?;
     check_one_page_of_metrics(&cluster, "all-2")?;
     let status = admin(&cluster, &["status"])?;
     // A problem above the table can have an address too, such as a pull from a peer that did not know its group yet.
@@ -285,6 +285,7 @@ fn the_longest_retention_holds_and_another_bucket_is_named_with_a_node_that_has_
     let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.flags.push("--web.enable-lifecycle".to_owned());
     cluster.flag("all-1", "--storage.tsdb.retention.time=3d".to_owned());
+    cluster.flag("all-2", "--storage.tsdb.retention.time=15d".to_owned());
     cluster.start_all()?;
     let retention = |time: &str| format!("storage: {{tsdb: {{retention: {{time: {time}}}}}}}");
     std::fs::write(cluster.config_file("all-3"), retention("1d"))?;

@@ -184,6 +184,7 @@ fn federated_groups_of_a_cluster_read_exactly_their_granted_sources() -> Result<
     let surroundings = Surroundings::new(folder.path())?;
     let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("distributor", "z1")?;
+    cluster.add("store", "z1")?;
     cluster.config.clone_from(&surroundings.config);
     cluster.flags.push(surroundings.flag());
     cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));

@@ -44,7 +44,8 @@ fn ensure_returned(server: &mut Server, series: &[Series], before_ms: i64) -> Re
 }
 
 fn warnings(server: &mut Server, expr: &str) -> Result<String> {
-    let response = server.client.post_form("/api/v1/query", &[("query", expr)])?.success(expr)?;
+    let response =
+        server.client.post_form("/api/v1/query", &[("query", expr), ("partial_response", "true")])?.success(expr)?;
     let json: serde_json::Value = serde_json::from_slice(&response.body)?;
     Ok(json["warnings"].to_string())
 }
@@ -105,6 +106,7 @@ fn queries_read_blocks_from_s3_and_an_outage_only_delays_closing() -> Result<()>
     let series = history(from_ms, until_ms);
 
     // At first, the bucket cannot be reached.
+    setup.flags.push("--query.partial-response=true".to_owned());
     let mut server = setup.start()?;
     write::push_in_slices(&mut server.client, &series, HOUR_MS)?;
     ensure_returned(&mut server, &series, until_ms)?;
@@ -121,6 +123,11 @@ fn queries_read_blocks_from_s3_and_an_outage_only_delays_closing() -> Result<()>
     ensure_returned(&mut server, &series, until_ms)?;
     let named = warnings(&mut server, "s3_test")?;
     ensure!(named.contains("the bucket could not be listed yet"), "{named}");
+    server.stop()?;
+    setup.flags.pop();
+    let mut server = setup.start()?;
+    ensure!(server.number("fresh", now_ms())? == 1.0, "only the head has that time");
+    ensure!(server.client.post_form("/api/v1/query", &[("query", "fresh[1d]")])?.status == 503);
 
     // When the bucket can be reached, the ranges are closed.
     let mut moto = start_moto(&binary, port, folder.path())?;

@@ -329,6 +329,8 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
     let old = folder.path().join(OLD);
     std::fs::create_dir(&old)?;
     let recorded = released.unpack_further("tenants", &old)?.context("the newest version has data of tenants")?;
+    let tenants = std::fs::read_to_string(old.join("tenants.yml"))?;
+    std::fs::write(old.join("tenants.yml"), format!("{tenants}\n{}\n", e2e::operator::ENTRY))?;
     let mut site = Site::new(folder.path(), &recorded.flags)?;
     let s3 = MockS3::start()?;
     site.cluster.bucket_config = s3.config("");

@@ -90,14 +90,36 @@ fn distributors_and_queriers_take_otlp_and_without_the_flag_the_sdk_names_it() -
     cluster.config = "otlp: {translation_strategy: NoTranslation}\n".to_owned();
     cluster.flag("querier-1", RECEIVER.to_owned());
     cluster.flag(&distributor, RECEIVER.to_owned());
-    cluster.flag(&distributor, "--enable-feature=otlp-deltatocumulative".to_owned());
     cluster.start_all()?;
     let url = |name: &str| format!("http://{}/api/v1/otlp", cluster.http(name));
     run_shop(&python, &url("querier-1"), "1", &[])?;
-    run_shop(&python, &url(&distributor), "2", &[("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE", "delta")])?;
+    run_shop(&python, &url(&distributor), "2", &[])?;
     let log = run_shop(&python, &url(&without), "3", &[])?;
     ensure!(log.contains(RECEIVER), "{log}");
     cluster.until_number("querier-1", r#"sum({"shop.orders", "payment.method"="card"})"#, 30.0)
+}
+
+#[test]
+fn a_cluster_rejects_the_conversion_of_deltas_and_an_agent_does_it() -> Result<()> {
+    const SUMMED: &str = "--enable-feature=otlp-deltatocumulative";
+    let Some(python) = peer::find("OPENTELEMETRY_PYTHON")? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
+    cluster.start_all()?;
+    let distributor = cluster.add("distributor", "z1")?;
+    cluster.flag(&distributor, RECEIVER.to_owned());
+    cluster.flag(&distributor, SUMMED.to_owned());
+    cluster.launch(&distributor)?;
+    ensure!(cluster.until_ended(&distributor)? != Some(0) && cluster.log(&distributor).contains("narthex --agent"));
+
+    let queue = "{batch_send_deadline: 100ms}";
+    let config =
+        format!("remote_write: [{{url: 'http://{}/api/v1/write', queue_config: {queue}}}]", cluster.http("querier-1"));
+    let agent = Setup::narthex(&folder.path().join("agent"))?.with_config(&config).with_flag("--agent");
+    let agent = agent.with_flag(RECEIVER).with_flag(SUMMED).start()?;
+    let url = format!("http://{}/api/v1/otlp", agent.setup.address());
+    run_shop(&python, &url, "1", &[("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE", "delta")])?;
+    cluster.until_number("querier-1", r#"sum(shop_orders_total{payment_method="card"})"#, 15.0)
 }
 
 #[test]

@@ -148,7 +148,7 @@ fn each_request_that_changes_something_is_logged_once_with_its_caller() -> Resul
     let mut server = setup.with_flag("--web.enable-admin-api").with_flag("--web.enable-lifecycle").start()?;
     let mut tenant = server.setup.client().with_header("Authorization", "Bearer secret");
     tenant
-        .post_form("/api/v1/admin/tsdb/delete_series", &[("pad", &"x".repeat(600)), ("match[]", "doomed")])?
+        .post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", &"x".repeat(600)), ("match[]", "doomed")])?
         .success("delete")?;
     tenant.post_form("/config/v1/rules/space", &[])?;
     tenant.post_form("/api/v1/upload/block/x/start", &[])?;

@@ -271,6 +271,7 @@ fn the_recipes_work_for_a_tenant_of_a_cluster() -> Result<()> {
     let mut cluster = Cluster::with_all_in_one_nodes(&site.tool.path("cluster"), 3)?;
     cluster.config = site.config();
     cluster.flags.extend(site.flags());
+    cluster.flags.push("--storage.tsdb.retention.time=15d".to_owned());
     cluster.environment.extend(site.environment());
     cluster.start_all()?;
     site.address = cluster.http("all-2").to_owned();

@@ -49,7 +49,7 @@ fn ten_thousand_blocks_of_another_cluster_delay_nothing_and_are_kept() -> Result
     mock.change(|nature| nature.delay = DELAY);
     let folder = tempfile::tempdir()?;
     let began = Instant::now();
-    let mut server = setup(folder.path(), &mock.config(""))?.start()?;
+    let mut server = setup(folder.path(), &mock.config(""))?.with_flag("--storage.tsdb.retention.time=15d").start()?;
     let watchdog = Watchdog::probing(&server);
     let ready = began.elapsed();
     let mut fresh = Series::new("fresh", &[]);

@@ -193,6 +193,7 @@ fn a_cluster_keeps_jobs_rules_and_alerts_of_tenants_apart() -> Result<()> {
     let surroundings = Surroundings::new(folder.path())?;
     let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("scraper", "z1")?;
+    cluster.add("store", "z1")?;
     cluster.config.clone_from(&surroundings.config);
     cluster.flags.push(surroundings.flag());
     cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));

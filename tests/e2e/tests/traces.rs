@@ -34,6 +34,7 @@ fn a_write_and_a_query_continue_their_traces_across_nodes_without_secrets() -> R
         "tracing: {{endpoint: '{address}', client_type: http, insecure: true, sampling_fraction: 1, compression: gzip, \
          timeout: 1h, headers: {{key: secret}}}}"
     );
+    cluster.add("store", "z1")?;
     cluster.start_all()?;
 
     let client = |digit: &str, flags: &str| {
@@ -41,7 +42,7 @@ fn a_write_and_a_query_continue_their_traces_across_nodes_without_secrets() -> R
         let client = Client::new(cluster.http("querier-1"), PATIENCE);
         client.with_header("traceparent", &parent).with_header("Authorization", "Bearer secret")
     };
-    client("3", "00").get("/api/v1/labels")?.success("labels")?;
+    wait::until_ok("the store", PATIENCE, || client("3", "00").get("/api/v1/labels")?.success("labels"))?;
     cluster.get("querier-1", "/api/v1/label/secret/values")?.success("values")?;
     let series = [Series::new("secret", &[]).with_sample(now_ms(), 1.0)];
     // The traced write shares its calls with others.

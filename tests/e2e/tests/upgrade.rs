@@ -51,7 +51,15 @@ pub(crate) fn check_responses(server: &mut Server, responses: &[RecordedResponse
             Value::String(_) => Value::from(String::from_utf8_lossy(&response.body)),
             _ => serde_json::from_slice(&response.body).with_context(|| request.clone())?,
         };
-        ensure!(same(&found, answer), "{request} {headers:?}\n  now:      {found}\n  released: {answer}");
+        let mut answer = answer.clone();
+        // Earlier versions kept the exemplars of deleted series.
+        if let Some(selector) = request.strip_prefix("/api/v1/query_exemplars?query=") {
+            let series = server.client.request("GET", &format!("/api/v1/series?match[]={selector}"), &headers, &[])?;
+            let series: Value = serde_json::from_slice(&series.success(request)?.body)?;
+            let series = series["data"].as_array().context("no list of series")?;
+            answer["data"].as_array_mut().context("no exemplars")?.retain(|one| series.contains(&one["seriesLabels"]));
+        }
+        ensure!(same(&found, &answer), "{request} {headers:?}\n  now:      {found}\n  released: {answer}");
     }
     Ok(())
 }
@@ -340,7 +348,8 @@ fn a_rolling_upgrade_that_skips_a_release_stops_at_its_first_node() -> Result<()
     let checked =
         Command::new(binary()?).args(["admin", "check-restart", "--cluster.name=c", &control_plane]).output()?;
     let reason = String::from_utf8_lossy(&checked.stderr);
-    ensure!(!checked.status.success() && reason.contains("ruler-1 runs version 0.8.0, which cannot run"), "{reason}");
+    ensure!(!checked.status.success() && reason.contains("ruler-1 runs version 0.8.0"), "{reason}");
+    ensure!(reason.contains("which cannot run beside this one"), "{reason}");
     Ok(())
 }
 

@@ -137,7 +137,7 @@ fn parse(request: &str, response: &Response) -> Result<Value> {
     Ok(body)
 }
 
-/// Callers recognise missing data by the warnings, also if no series could be read.
+/// Callers recognise missing data by the warnings.
 fn fetch_annotated(client: &mut Client, path: &str, fields: &[(&str, &str)]) -> Result<Annotated> {
     annotated(&body(client, path, &[fields, &[("partial_response", "true")]].concat())?)
 }

@@ -11,9 +11,7 @@ export interface CountedLabels {
 /** The series that `expression` returns at `timeMs`, or now. */
 export async function queryVector(expression: string, timeMs?: number, signal?: AbortSignal): Promise<CountedLabels[]> {
   const time = timeMs === undefined ? undefined : timeMs / 1000;
-  // During an outage the page must go on working, and it shows the warnings.
-  const params = { query: expression, time, partial_response: 'true' };
-  const { data, warnings } = await request<QueryData>('query', params, signal, BACKGROUND);
+  const { data, warnings } = await request<QueryData>('query', { query: expression, time }, signal, BACKGROUND);
   if (signal) showWarnings(signal, expression, warnings);
   if (data.resultType !== 'vector') return [];
   return data.result.map(({ metric, value }) => ({ labels: metric, value: Number(value?.[1]) }));

@@ -42,6 +42,9 @@ const SENT_AS_FORM = /^(query|query_range|query_exemplars|series|labels|explain|
 /** The page looks up series and labels only by itself, which is no use of their metrics. */
 const LOOKUPS = /^(series$|labels$|label\/)/;
 
+/** During an outage the page must go on working, and it shows the warnings. */
+const PARTIAL = /^(query$|query_range$|series$|labels$|label\/|preview$|episodes$|changes$)/;
+
 export async function request<T>(
   path: string,
   params: Params = {},
@@ -53,6 +56,7 @@ export async function request<T>(
   for (const [name, value] of Object.entries(params)) {
     if (value !== undefined && value !== '') form.set(name, String(value));
   }
+  if (PARTIAL.test(path)) form.set('partial_response', 'true');
   const address = `api/v1/${path}`;
   const headers = { ...headersFor(path), ...(LOOKUPS.test(path) && BACKGROUND), ...moreHeaders };
   // The browser's cache knows a response by its address, which is the same for all tenants.

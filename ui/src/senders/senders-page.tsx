@@ -115,7 +115,8 @@ function FirstSender() {
   const example = `global:
   external_labels: {cluster: eu}
 remote_write:
-  - url: ${new URL('api/v1/write', location.origin + location.pathname)}`;
+  - url: ${new URL('api/v1/write', location.origin + location.pathname)}
+    send_native_histograms: true`;
   return (
     <>
       <Headline tone="none">There are no senders.</Headline>

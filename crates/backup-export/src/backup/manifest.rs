@@ -39,6 +39,9 @@ pub(crate) struct BackupManifest {
     /// The names of the blocks that the last run has dropped, and may have failed to delete. `None` after a run of an
     /// earlier version, which has dropped all that it does not list.
     pub(crate) dropped: Option<BTreeSet<String>>,
+    /// Start and end of the times in which the server had lost samples at any run.
+    #[serde(default)]
+    pub(crate) losses: Vec<(i64, i64)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -132,6 +135,7 @@ impl BackupManifest {
             deletions: Vec::new(),
             rule_groups: Vec::new(),
             absent_rule_groups: Vec::new(),
+            losses: Vec::new(),
             retention: None,
             dropped: Some(BTreeSet::new()),
         }
@@ -182,6 +186,7 @@ impl BackupManifest {
             rule_groups: contents.rule_groups,
             absent_rule_groups,
             retention,
+            losses: Vec::from_iter(BTreeSet::from_iter(self.losses.iter().copied().chain(contents.holes))),
             ..self
         }
     }

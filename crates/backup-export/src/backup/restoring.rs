@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use block::{Block, BlockMeta};
 use bucket::{StoredDeletion, StoredRuleGroup, TenantContents};
@@ -49,6 +50,8 @@ struct Restored {
 
 /// One run for one tenant.
 struct Run<'a> {
+    /// When all nodes of the server read the blocks that were uploaded.
+    spread_at: &'a mut Instant,
     server: &'a BackupServer,
     options: &'a RestoreOptions,
     restored: Restored,
@@ -71,6 +74,7 @@ pub fn restore(
             tenants.iter().map(|tenant| (tenant.clone(), tenant.clone())).collect()
         }
     };
+    let mut spread_at = Instant::now();
     for (from, to) in pairs {
         let rejection = if !saved.contains(&from) {
             Some(Error::NotSaved(from.clone()))
@@ -80,13 +84,25 @@ pub fn restore(
             server.select(&to);
             None
         };
-        let mut run = Run { server, options, restored: Restored::default(), report: BackupReport::new(from) };
+        let mut run = Run {
+            server,
+            options,
+            restored: Restored::default(),
+            report: BackupReport::new(from),
+            spread_at: &mut spread_at,
+        };
         let error = rejection.or_else(|| run.run(backup).err());
         let Run { restored, mut report, .. } = run;
         report.errors.extend(error);
         report.warnings.extend(restored.account.reasons());
         report.done = restored.to_string();
         on_tenant(report);
+    }
+    let left = spread_at.saturating_duration_since(Instant::now());
+    if !left.is_zero() {
+        let progress = TransferProgress::new("spread", 0, "blocks");
+        progress.print_line(&format!("waiting {} s until all nodes have the samples", left.as_secs() + 1));
+        std::thread::sleep(left);
     }
     Ok(())
 }
@@ -101,12 +117,29 @@ impl<'a> Run<'a> {
         if !self.options.intake.is_dry_run {
             let failed = self.restore_groups(&manifest, &contents).err();
             self.report.errors.extend(failed);
+            let failed = self.restore_losses(&manifest, &contents).err();
+            self.report.errors.extend(failed);
         }
         let retention = DestinationRetention { limits, now: TimestampMs(contents.time) };
         let mut blocks = manifest.restorable(&contents, self.options.undo_deletions_since);
         self.admit(&mut blocks, &manifest, retention);
         self.add_earlier_deletions(&mut blocks, &manifest, &contents)?;
         self.restore_blocks(&store, blocks, &contents, retention)
+    }
+
+    fn restore_losses(&mut self, manifest: &BackupManifest, contents: &TenantContents) -> Result<(), Error> {
+        let is_known = |(mint, maxt): &(i64, i64)| contents.holes.iter().any(|own| own.0 <= *mint && *maxt <= own.1);
+        let losses = Vec::from_iter(manifest.losses.iter().copied().filter(|loss| !is_known(loss)));
+        if self.server.is_whole {
+            return self.server.record_losses(&losses);
+        }
+        self.report.warnings.extend(losses.into_iter().map(|(mint, maxt)| {
+            let range = TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
+            format!(
+                "the saved server had lost samples {range}; only the restore of all tenants records that for queries"
+            )
+        }));
+        Ok(())
     }
 
     /// Leaves out the blocks that have expired. That is an error unless the saved server would have lost them too.
@@ -180,11 +213,14 @@ impl<'a> Run<'a> {
         let scratch = files::scratch_in(&std::env::temp_dir())?;
         let scratch = scratch.path();
         let stored = self.stored(scratch, retention.now)?;
-        let Run { server, options, restored, report } = self;
+        let Run { server, options, restored, report, spread_at } = self;
+        let spread_at = std::cell::Cell::from_mut(&mut **spread_at);
         let options = options.intake;
         // The server applies the deletions that come after its listing.
         let upload = |folder: &Path, meta: &BlockMeta, progress: &TransferProgress| {
-            sample_transfer::upload(&server.blocks, folder, meta, Some(retention.now), progress)
+            let uploaded = sample_transfer::upload(&server.blocks, folder, meta, Some(retention.now), progress);
+            spread_at.set(Instant::now() + Duration::from_millis(contents.spreads_within_ms));
+            uploaded
         };
         let mut destination = IntakeDestination::new(
             stored,

@@ -51,6 +51,9 @@ struct ListedTenant {
     name: String,
 }
 
+/// The limit of one request.
+const LOSSES_MAX: usize = 64;
+
 impl BackupServer {
     /// Requests the tenants that the credentials may use. `only` selects one of them. In a cluster, `queries` leads to
     /// a querier and `blocks` to a compactor.
@@ -119,6 +122,14 @@ impl BackupServer {
     /// Updates the server's metric of the last backup.
     pub(crate) fn report_complete(&self) -> Result<(), Error> {
         self.blocks.send(Method::POST, "/api/v1/backup/complete", HeaderMap::new(), bytes::Bytes::new())?;
+        Ok(())
+    }
+
+    /// Lets queries warn about these times. Only for an operator, because it concerns all tenants.
+    pub(crate) fn record_losses(&self, losses: &[(i64, i64)]) -> Result<(), Error> {
+        for part in losses.chunks(LOSSES_MAX) {
+            self.blocks.post_json("/api/v1/admin/losses", &serde_json::json!(part))?;
+        }
         Ok(())
     }
 

@@ -145,6 +145,7 @@ impl Block {
                 labels: labels.clone(),
                 sources: sources.clone(),
                 narrowed_by: Vec::new(),
+                cut: None,
                 ..*request
             },
             found,

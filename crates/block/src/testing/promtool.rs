@@ -123,6 +123,7 @@ fn read_block(dir: &Path) -> Samples {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     };
     let mut all = Samples::new();
     block

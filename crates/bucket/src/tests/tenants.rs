@@ -7,7 +7,10 @@ async fn warnings(blocks: &Blocks, tenant: &str) -> Vec<String> {
     let tenant = TenantId::new(tenant).unwrap();
     let mut selection = blocks.select(SelectRequest { tenant: tenant.clone(), ..everything(1000) });
     while selection.next().await.is_some() {}
-    assert_eq!(blocks.label_names(LabelQuery { tenant, ..every_label() }).await.unwrap().warnings, selection.missing());
+    assert_eq!(
+        blocks.label_names(LabelQuery { tenant, ..every_label() }).await.unwrap().missing.to_vec(),
+        selection.missing()
+    );
     selection.missing()
 }
 

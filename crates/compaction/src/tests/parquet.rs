@@ -150,6 +150,7 @@ fn the_compressed_skeletons_of_the_golden_block_and_of_a_merge_are_read() {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     };
     for block in [merged(folder.path(), std::slice::from_ref(&golden), Format::CompactParquet), golden] {
         let series = block.next_batch(&mut block.find_matching(&request).unwrap()).unwrap().unwrap();

@@ -101,7 +101,7 @@ fn a_node_is_not_down_if_the_leader_had_no_majority() {
 }
 
 const SETTINGS: ClusterSettings =
-    ClusterSettings { partition_count: 16, replication_factor: 3, bootstrap_ingesters: 3, has_all_roles: false };
+    ClusterSettings { partition_count: 16, replication_factor: 3, bootstrap_ingesters: 3 };
 
 /// A ruler whose leases never expire in a test.
 fn start_ruler(node: Arc<RaftNode>) -> Leader {

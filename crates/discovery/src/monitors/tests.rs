@@ -74,7 +74,7 @@ fn jobs_are_those_of_the_operator() {
         let kind = KINDS.iter().find(|(_, name)| *name == kind_name).unwrap().0;
         let object = decode(kind, object.to_string().as_bytes()).unwrap().object;
         let ObjectBody::Spec(spec) = &object.body else { panic!("{path:?}") };
-        let made = wanted(kind, &object.metadata, spec, &Policy::default(), &mut assets);
+        let made = wanted(kind, &object.metadata, spec, &trusting(), &mut assets);
         if prometheus["spec"].get("scrapeClasses").is_some() {
             assert!(made.unwrap_err().to_string().contains("scrapeClass"));
             continue;
@@ -95,7 +95,11 @@ fn jobs_are_those_of_the_operator() {
 
 fn contribution(kind: ResourceKind, spec: &Value) -> Contribution {
     let metadata = Metadata { name: "a".into(), namespace: "shop".into(), ..Metadata::default() };
-    wanted(kind, &metadata, spec, &Policy::default(), &mut Assets::default()).unwrap()
+    wanted(kind, &metadata, spec, &trusting(), &mut Assets::default()).unwrap()
+}
+
+fn trusting() -> Policy {
+    Policy { file_namespaces: vec!["*".to_owned()], ..Policy::default() }
 }
 
 #[test]

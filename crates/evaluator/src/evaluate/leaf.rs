@@ -54,7 +54,10 @@ impl Evaluator {
         let wanted = &plan.leaves()[leaf];
         let began = Instant::now();
         let deadline = Some((run.deadline + SELECT_GRACE).into_std());
-        let request_for = |wanted: &Leaf| request_of(wanted, run.tenant, self.limits.series_max, deadline);
+        let request_for = |wanted: &Leaf| storage::SelectRequest {
+            cut: run.write_cut,
+            ..request_of(wanted, run.tenant, self.limits.series_max, deadline)
+        };
         if let Some(series) = summaries.and_then(|all| self.select_with_summaries(all, plan, leaf, request_for)) {
             return Ok(self.run_whole(plan, leaf, series, "this node keeps summaries of the windows", began).await?);
         }

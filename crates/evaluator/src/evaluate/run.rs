@@ -33,6 +33,8 @@ pub(super) struct QueryRun<'a> {
     pub(super) large: Option<&'a [Matcher]>,
     /// For a slice: the bytes of chunks that all slices have read.
     chunk_bytes: Option<&'a AtomicU64>,
+    /// Shared by all leaves of a plan.
+    pub(super) write_cut: Option<storage::WriteCut>,
 }
 
 /// Why a run has no result.
@@ -73,7 +75,7 @@ impl Evaluator {
     ) -> Result<RunOutput, EvaluateError> {
         let whole = plan.params().clone();
         let may_cut = matches!(self.pushdown, Pushdown::Sliced | Pushdown::Always);
-        let run = QueryRun { tenant, expr, deadline, may_cut, large: None, chunk_bytes: None };
+        let run = QueryRun { tenant, expr, deadline, may_cut, large: None, chunk_bytes: None, write_cut: None };
         let (slices, large) = match self.run_in_slices(run, plan).await {
             Err(RunStop::Cut { slices, large }) => (slices, large),
             done => return done.map_err(RunStop::into_error),
@@ -168,6 +170,7 @@ impl Evaluator {
 
     async fn run(&self, run: QueryRun<'_>, plan: Arc<Plan>) -> Result<RunOutput, RunStop> {
         let summaries = self.prepare_summaries(run, &plan).await;
+        let run = QueryRun { write_cut: self.store.cut(), ..run };
         let evaluate_leaf = |leaf| self.evaluate_leaf(run, &plan, leaf, summaries.as_ref());
         let leaves = futures::stream::iter(0..plan.leaves().len()).map(evaluate_leaf);
         let leaves: Vec<EvaluatedLeaf> = leaves.buffered(CONCURRENT_LEAVES_MAX).try_collect().await?;

@@ -2,14 +2,14 @@
 
 mod scoring;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use limits::shortened;
 use model::{DurationMs, Labels, METRIC_NAME, Matcher, Metadata, MetricType, TimeRange, TimestampMs};
 use promql::ast::{BinaryOp, Expr, ExprKind};
 use promql_engine::{QueryError, QueryParams, Value};
-use storage::{SelectRequest, Shard, WantedLabels, WantedSamples};
+use storage::{Missing, SelectRequest, Shard, WantedLabels, WantedSamples};
 
 use super::{Inquiry, binary, call, equalities, node, number, range_of, sample_interval, selector};
 use crate::EvaluateError;
@@ -42,8 +42,7 @@ pub struct ChangesQuery {
 pub struct MetricChanges {
     /// Sorted with the most unusual change first.
     pub rows: Vec<MetricChange>,
-    /// Descriptions of the data that could not be read.
-    pub missing: BTreeSet<String>,
+    pub missing: Missing,
     pub warnings: Vec<String>,
 }
 
@@ -120,7 +119,7 @@ struct MetricAssessment {
     change: Option<MetricChange>,
     has_baseline: bool,
     has_histograms: bool,
-    missing: Vec<String>,
+    missing: Missing,
     /// Why the metric is left out.
     failure: Option<String>,
 }
@@ -160,7 +159,7 @@ impl Inquiry {
         while let Some(checked) = outcomes.try_next().await? {
             rows.extend(checked.change);
             has_baseline |= checked.has_baseline;
-            changes.add_missing(checked.missing);
+            changes.missing.add_within(&checked.missing, WARNINGS_MAX);
             if changes.warnings.len() < WARNINGS_MAX {
                 changes.warnings.extend(checked.failure);
             }
@@ -193,6 +192,7 @@ impl Inquiry {
             deadline: Some(self.deadline.into_std()),
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         });
         let mut metrics: BTreeMap<String, Listed> = BTreeMap::new();
         let mut has_more = false;
@@ -213,7 +213,7 @@ impl Inquiry {
                 }
             }
         }
-        changes.add_missing(batches.missing());
+        batches.copy_missing(&changes.missing);
         if has_more {
             changes.warnings.push(format!("only {METRICS_MAX} metrics are compared: narrow the selector"));
         }
@@ -242,9 +242,9 @@ impl Inquiry {
         if !assessed.has_histograms {
             return Ok(assessed);
         }
-        let mut of_rate = self.assess_curves(Curves { measure: Measure::NativeRate, ..curves.clone() }).await?;
+        let of_rate = self.assess_curves(Curves { measure: Measure::NativeRate, ..curves.clone() }).await?;
         let of_mean = self.assess_curves(Curves { measure: Measure::NativeMean, ..curves }).await?;
-        of_rate.missing.extend(of_mean.missing);
+        of_rate.missing.add_all(&of_mean.missing);
         let changes = of_rate.change.into_iter().chain(of_mean.change);
         Ok(MetricAssessment { change: changes.max_by(|a, b| a.score.total_cmp(&b.score)), ..of_rate })
     }
@@ -267,14 +267,6 @@ impl Inquiry {
             MetricAssessment { missing: outcome.missing.clone(), ..scoring::assess(&curves, series) }
         })
         .await
-    }
-}
-
-impl MetricChanges {
-    fn add_missing(&mut self, missing: Vec<String>) {
-        if self.missing.len() < WARNINGS_MAX {
-            self.missing.extend(missing);
-        }
     }
 }
 

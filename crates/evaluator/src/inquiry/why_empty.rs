@@ -362,7 +362,7 @@ impl Search<'_> {
     async fn run(&mut self, expr: &Expr, at: TimestampMs) -> Result<QueryOutcome, Obstacle> {
         self.count_query()?;
         let outcome = self.inquiry.query(expr, QueryParams::instant(at)).await?;
-        Obstacle::check_missing(&outcome.missing)?;
+        Obstacle::check_missing(&outcome.missing.to_vec())?;
         Ok(outcome)
     }
 

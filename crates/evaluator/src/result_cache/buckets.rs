@@ -107,9 +107,7 @@ impl CacheRun<'_> {
         let memory = Reservation::new(&self.evaluator.memory_of(&self.key.tenant));
         let mut usage = LimitUsage::default();
         let mut timings = Timings::default();
-        let mut missing = Vec::new();
-        let mut missing_for_now = Vec::new();
-        let mut is_outage = false;
+        let missing = storage::Missing::new();
         let mut buckets = Vec::new();
         let mut reservations = Vec::new();
         for (pos, Evaluated { mut outcome, usage: used, .. }) in parts {
@@ -118,16 +116,10 @@ impl CacheRun<'_> {
             timings.queue += outcome.timings.queue;
             timings.preparation += outcome.timings.preparation;
             timings.evaluation += outcome.timings.evaluation;
-            missing.append(&mut outcome.missing);
-            missing_for_now.append(&mut outcome.missing_for_now);
-            is_outage |= outcome.is_outage;
+            missing.add_all(&outcome.missing);
             outcome.result.annotations.shift(pos.start);
             buckets.push((pos, Arc::new(outcome.result)));
             reservations.push(outcome.memory);
-        }
-        for texts in [&mut missing, &mut missing_for_now] {
-            texts.sort_unstable();
-            texts.dedup();
         }
         let params = QueryParams { memory: memory.clone(), ..self.params.clone() };
         let result = if bytes <= INLINE_BYTES_MAX && engine::is_quick_to_plan(self.expr, &params) {
@@ -138,7 +130,7 @@ impl CacheRun<'_> {
         };
         usage.held_samples += result.stats.held_samples;
         let text = self.params.text.clone();
-        let outcome = QueryOutcome { result, timings, missing, missing_for_now, is_outage, text, memory };
+        let outcome = QueryOutcome { result, timings, missing, text, memory };
         Ok(self.is_within_limits(usage).then_some(Evaluated { outcome, reuse, usage }))
     }
 }

@@ -355,9 +355,7 @@ impl CacheRun<'_> {
                 steps: None,
             },
             timings: Timings::default(),
-            missing: Vec::new(),
-            missing_for_now: Vec::new(),
-            is_outage: false,
+            missing: storage::Missing::new(),
             text: self.params.text.clone(),
             memory: Reservation::new(&self.evaluator.memory_of(&self.key.tenant)),
         }

@@ -79,7 +79,7 @@ async fn evaluate(evaluator: &Evaluator, text: &str) -> Result<(f64, Vec<String>
     let evaluated = evaluator.evaluate(&TenantId::anonymous(), &expr, params, Duration::from_secs(60)).await;
     let evaluated = evaluated.map_err(|e| e.to_string())?;
     let Value::Vector { samples, .. } = evaluated.result.value else { panic!("{text} is no vector") };
-    Ok((samples.iter().map(|sample| sample.value).sum(), evaluated.missing))
+    Ok((samples.iter().map(|sample| sample.value).sum(), evaluated.missing.to_vec()))
 }
 
 fn evaluator(store: &Arc<CountingStore>, reads: &Arc<SharedReads>) -> Evaluator {
@@ -165,8 +165,8 @@ async fn data_that_may_come_back_is_told_apart_and_read_again() {
         let params = QueryParams::instant(TimestampMs(2000));
         let evaluated =
             evaluator.evaluate(&TenantId::anonymous(), &expr, params, Duration::from_secs(60)).await.unwrap();
-        assert_eq!(evaluated.missing, ["node a", "node b"]);
-        assert_eq!(evaluated.missing_for_now, ["node b"]);
+        assert_eq!(evaluated.missing.to_vec(), ["node a", "node b"]);
+        assert_eq!(evaluated.missing.awaited(), ["node b"]);
     }
     assert_eq!(store.selections(), 2);
 }

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{DurationMs, Matcher, TimeRange};
 use parking_lot::Mutex;
-use storage::{LabelQuery, RevisionPart, SelectError, SelectRequest, SeriesBatch, Shard, WantedSamples};
+use storage::{LabelQuery, Missing, RevisionPart, SelectError, SelectRequest, SeriesBatch, Shard, WantedSamples};
 
 use super::reading::{BlockReadFailure, SourceBlock};
 use super::{ForeignBuckets, Margin, Plan};
@@ -19,6 +19,8 @@ use crate::source::{ChunkOrigin, ExternalSource, SeriesCollector, SourceSeries, 
 
 /// Series of a downsampled block that are read together. Each has some kilobytes for each day.
 const DOWNSAMPLED_BATCH_SERIES: usize = 256;
+/// Thanos and Mimir upload no younger samples, so a bucket that cannot be listed fails no query of them.
+const UPLOAD_DELAY: DurationMs = DurationMs::hours(1);
 
 impl ExternalSource for ForeignBuckets {
     fn matches(&self, range: TimeRange, matchers: &[Matcher], _: &ViewContext) -> bool {
@@ -32,10 +34,18 @@ impl ExternalSource for ForeignBuckets {
             let margin = if request.samples == WantedSamples::None { Margin::None } else { Margin::Samples };
             let mut plan = self.plan(request.range, std::slice::from_ref(&request.matchers), margin);
             if collector.context.scope == ViewScope::ServedRaw {
-                plan.blocks.retain(|located| located.block.resolution().is_none());
+                let left_out =
+                    Vec::from_iter(plan.blocks.extract_if(.., |located| located.block.resolution().is_some()));
+                for located in left_out.iter().filter(|located| adds_samples(located, &plan.blocks, request.range)) {
+                    let name = &located.source.name;
+                    let warning =
+                        format!("foreign bucket {name}: downsampled samples are not served to a Thanos querier");
+                    collector.context.missing.add_permanent(warning);
+                }
             }
             let reading = Reading { request: request.clone(), collector: Arc::downgrade(collector) };
-            self.read_all(plan, &collector.context, move |located, block| reading.read(located, block)).await
+            self.read_all(plan, request.range, &collector.context, move |located, block| reading.read(located, block))
+                .await
         }
         .boxed()
     }
@@ -63,7 +73,7 @@ impl ExternalSource for ForeignBuckets {
                 }
                 Ok(())
             };
-            self.read_all(plan, context, read).await?;
+            self.read_all(plan, query.range, context, read).await?;
             Ok(std::mem::take(&mut *texts.lock()).into_iter().collect())
         }
         .boxed()
@@ -89,12 +99,23 @@ impl ExternalSource for ForeignBuckets {
     }
 }
 
+/// Whether `coarse` has a time in `range` for which its source has no block among `raw`.
+fn adds_samples(coarse: &SourceBlock, raw: &[SourceBlock], range: TimeRange) -> bool {
+    let alike =
+        raw.iter().filter(|one| Arc::ptr_eq(&one.source, &coarse.source) && one.block.labels == coarse.block.labels);
+    let mut covered = Vec::from_iter(alike.map(|one| one.block.meta.range()));
+    covered.sort_by_key(|one| one.mint);
+    let own = coarse.block.meta.range();
+    let extend = |end, one: &TimeRange| if one.mint <= end { one.maxt.max(end) } else { end };
+    covered.iter().fold(own.mint.max(range.mint), extend) < own.maxt.min(range.maxt)
+}
+
 impl ForeignBuckets {
-    /// Reads the blocks of `plan`. Missing blocks are reported as permanent, so that rules do not wait for another
-    /// system's blocks.
+    /// Reads the blocks of `plan`. Missing blocks fail queries, but no rules.
     async fn read_all(
         &self,
         plan: Plan,
+        range: TimeRange,
         context: &ViewContext,
         read: impl Fn(&SourceBlock, &Block) -> Result<(), BlockReadFailure> + Send + Sync + 'static,
     ) -> Result<(), SelectError> {
@@ -102,7 +123,10 @@ impl ForeignBuckets {
         if matches!(unreadable, Err(SelectError::Limit(_))) {
             self.metrics.rejected.inc();
         }
-        plan.warnings.into_iter().chain(unreadable?).for_each(|warning| context.missing.add_permanent(warning));
+        let is_recent = range.mint >= process::clock::now() - UPLOAD_DELAY;
+        let add = if is_recent { Missing::add_permanent } else { Missing::add_foreign };
+        plan.warnings.into_iter().for_each(|warning| add(&context.missing, warning));
+        unreadable?.into_iter().for_each(|warning| context.missing.add_foreign(warning));
         Ok(())
     }
 }

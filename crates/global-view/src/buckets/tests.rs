@@ -139,6 +139,7 @@ fn request(selector: &str) -> SelectRequest {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 
@@ -164,7 +165,7 @@ async fn run(store: &Store, request: SelectRequest) -> Result<(Seconds, String),
         }
     }
     selection.copy_missing(&missing);
-    assert_eq!(missing.temporary(), [] as [String; 0]);
+    assert_eq!(missing.awaited(), [] as [String; 0]);
     Ok((found, missing.to_vec().join("\n")))
 }
 
@@ -308,7 +309,9 @@ async fn downsampled_history_is_served_with_a_warning_but_not_to_a_client_that_r
     };
     let warning = check_incomplete(&store(ViewScope::Served), "m", &[("site=eu", &[240]), ("site=us", &[1])]).await;
     assert_eq!(warning, "some samples are averages of history that is downsampled to 5m");
-    check(&store(ViewScope::ServedRaw), "m", &[("site=us", &[1])]).await;
+    let warning = check_incomplete(&store(ViewScope::ServedRaw), "m", &[("site=us", &[1])]).await;
+    assert!(warning.ends_with("downsampled samples are not served to a Thanos querier"), "{warning}");
+    check(&store(ViewScope::ServedRaw), r#"m{site="us"}"#, &[("site=us", &[1])]).await;
 }
 
 #[tokio::test]

@@ -72,7 +72,7 @@ impl ExternalSource for Endpoints {
                 let targets = self.targets(query.range, query.range, matchers);
                 if !targets.remotes.is_empty() {
                     // Remote read has no such request. The text is Prometheus'.
-                    context.missing.add("not implemented".to_owned());
+                    context.missing.add_permanent("not implemented".to_owned());
                 }
                 let label = name.unwrap_or_default().to_owned();
                 let request = StoreApiRequest { label, ..StoreApiRequest::new(method, query.range, matchers.clone()) };
@@ -145,10 +145,6 @@ impl Call<'_> {
                 }
             }
         }
-        let has_failure = !failed.is_empty() || !targets.unlisted.is_empty();
-        if has_failure && !responses.iter().any(|(endpoint, _)| endpoint.could_match(self.needed, matchers)) {
-            missing.mark_outage();
-        }
         for members in failed {
             let replica = members.iter().find_map(|(member, _)| coverage.substitute(member));
             for (endpoint, error) in members {
@@ -204,7 +200,7 @@ impl Call<'_> {
             Err(CallError::NoMemory(error)) => return Err(error),
             Err(error) if remote.config.read_recent => self.context.missing.add(remote.warning(&error)),
             // The entry only serves old data, so rules go on, as they do in Prometheus.
-            Err(error) => self.context.missing.add_permanent(remote.warning(&error)),
+            Err(error) => self.context.missing.add_foreign(remote.warning(&error)),
         }
         Ok(None)
     }

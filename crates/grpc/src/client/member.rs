@@ -28,7 +28,7 @@ use crate::narrowed_by;
 use crate::record::{PushResponse, ReadReplies, merge_neighbours};
 use crate::record::{shards_of, with_shards};
 use crate::short_ids::{self, PushedIdBytes};
-use crate::{MESSAGE_BYTES_MAX, Traffic};
+use crate::{MESSAGE_BYTES_MAX, Traffic, cuts};
 
 /// Calls the service `Ingester` of one replica. Clones share their state.
 #[derive(Clone)]
@@ -86,7 +86,8 @@ impl Remote {
         let call = async {
             let messages = Vec::from_iter(batches.iter().map(|batch| message(batch, self.id_bytes.get())));
             self.traffic.pushed_bytes.inc_by(messages.iter().map(|message| message.len() as u64).sum());
-            client(link).push_many(link.framed(&(entry, messages), timeout)).await
+            let fields = RequestFields { visible_from_ms: cuts::of_batches(&batches), ..Default::default() };
+            client(link).push_many(link.framed_with(&(entry, messages), fields, timeout)).await
         };
         let mut replies = Vec::with_capacity(batches.len());
         for response in link.unary::<Vec<_>>(timeout, call).await? {
@@ -102,11 +103,11 @@ impl Remote {
     }
 
     async fn push(&self, entry: GroupEntry, batch: Batch) -> Result<PushReply, RpcError> {
-        let mut response = self.push_message(&entry, message(&batch, self.id_bytes.get())).await?;
+        let mut response = self.push_message(&entry, &batch, self.id_bytes.get()).await?;
         if response == PushResponse::SendFullIds {
             self.id_bytes.record_miss();
             self.traffic.id_misses.inc();
-            response = self.push_message(&entry, message(&batch, ShortIdBytes::FULL)).await?;
+            response = self.push_message(&entry, &batch, ShortIdBytes::FULL).await?;
         } else {
             self.id_bytes.record_hit();
         }
@@ -119,20 +120,32 @@ impl Remote {
         }
     }
 
-    async fn push_message(&self, entry: &GroupEntry, message: Bytes) -> Result<PushResponse, RpcError> {
+    async fn push_message(
+        &self,
+        entry: &GroupEntry,
+        batch: &Batch,
+        id_bytes: ShortIdBytes,
+    ) -> Result<PushResponse, RpcError> {
         let (named, sent_entry) = self.sent_entry.name(entry);
-        let batch = proto::seal(message);
-        let mut response = self.push_once(&named, !sent_entry, batch.clone()).await?;
+        let visible_from_ms = cuts::encode(batch.visible_from());
+        let batch = proto::seal(message(batch, id_bytes));
+        let mut response = self.push_once(&named, !sent_entry, batch.clone(), visible_from_ms).await?;
         if response == PushResponse::SendEntry && sent_entry {
             // The receiver was restarted or has forgotten the entry.
             self.sent_entry.set_known(named.name, false);
-            response = self.push_once(&named, true, batch).await?;
+            response = self.push_once(&named, true, batch, visible_from_ms).await?;
         }
         self.sent_entry.set_known(named.name, response != PushResponse::SendEntry);
         Ok(response)
     }
 
-    async fn push_once(&self, named: &NamedEntry, with_entry: bool, batch: Frame) -> Result<PushResponse, RpcError> {
+    async fn push_once(
+        &self,
+        named: &NamedEntry,
+        with_entry: bool,
+        batch: Frame,
+        visible_from_ms: i64,
+    ) -> Result<PushResponse, RpcError> {
         self.traffic.pushed_bytes.inc_by(batch.payload.len() as u64);
         let request = PushRequest {
             to: Some(self.replication_link.to.clone()),
@@ -141,6 +154,7 @@ impl Remote {
             entry_crc32c: named.name.crc32c,
             entry: with_entry.then(|| named.frame.clone()),
             batch: Some(batch),
+            visible_from_ms,
         };
         let timeout = self.replication_link.limits.push_timeout;
         let request = self.replication_link.request(request, timeout);
@@ -171,7 +185,8 @@ impl Remote {
         let short_id_bytes = Some(id_bytes.get() as u32);
         let request = link.framed_with(fetch, RequestFields { short_id_bytes, ..Default::default() }, timeout);
         let mut client = client(link);
-        let (batch_count, reading) = link.clone().stream::<Option<usize>>(timeout, client.fetch(request)).await?;
+        let (batch_count, mut reading) = link.clone().stream::<Option<usize>>(timeout, client.fetch(request)).await?;
+        let visible_from_ms = std::mem::take(&mut reading.visible_from_ms);
         let messages: Vec<Bytes> = reading.collect().await?;
         self.traffic.fetched_bytes.inc_by(messages.iter().map(|message| message.len() as u64).sum());
         let Some(batch_count) = batch_count else { return Ok(Ok(None)) };
@@ -184,7 +199,10 @@ impl Remote {
         }
         // Decodes on a blocking thread, because the series index takes the locks of the head.
         let read = move || {
-            let batches = messages.into_iter().map(|message| Batch::from_message(message, known.as_deref()));
+            let batches = messages.into_iter().enumerate().map(|(at, message)| {
+                Ok(Batch::from_message(message, known.as_deref())?
+                    .with_visible_from(cuts::decode_at(&visible_from_ms, at)))
+            });
             let mut batches = batches.collect::<Result<Vec<Batch>, ParseError>>()?;
             let definitions = batches.split_off(batch_count);
             Ok(Some(FetchReply { batches, definitions }))
@@ -303,7 +321,8 @@ impl Member for RemoteMember {
                 return Ok(shared);
             }
             let timeout = link.limits.short_timeout;
-            let request = link.framed(&(entry, request), timeout);
+            let fields = cuts::request_fields([request.cut]);
+            let request = link.framed_with(&(entry, request), fields, timeout);
             let mut client = client(&link);
             let (reply, reading) = link.stream(timeout, client.changes(request)).await?;
             reading.collect::<bool>().await.map(|_| reply)
@@ -372,6 +391,30 @@ impl Member for RemoteMember {
             let (_, reading) = link.stream::<bool>(timeout, client.metadata(request)).await?;
             let metadata: Vec<(String, Metadata)> = reading.collect().await?;
             Ok(metadata.into_iter().collect())
+        })
+    }
+
+    fn has_later_samples(
+        &self,
+        tenant: TenantId,
+        samples: Vec<(model::SeriesId, TimestampMs)>,
+    ) -> RpcFuture<Vec<bool>> {
+        let link = self.0.replication_link.clone();
+        Box::pin(async move {
+            let encode = |(id, at): (model::SeriesId, TimestampMs)| proto::v1::SeriesTime {
+                id_high: (id.0 >> 64) as u64,
+                id_low: id.0 as u64,
+                time_ms: at.0,
+            };
+            let samples = samples.into_iter().map(encode).collect();
+            let request =
+                proto::v1::LaterSamplesRequest { to: Some(link.to.clone()), tenant: tenant.to_string(), samples };
+            let mut client = client(&link);
+            let call = client.later_samples(link.request(request, link.limits.short_timeout));
+            match link.channel.unknown_methods.call("LaterSamples", call).await {
+                Ok(reply) => Ok(reply.into_inner().has_later),
+                Err(status) => Err(link.rpc_error(&status.message())),
+            }
         })
     }
 

@@ -94,6 +94,7 @@ async fn changes_many(
     requests: Vec<ChangesRequest>,
 ) -> Responses<Option<ChangesReply>> {
     let timeout = link.limits.short_timeout;
-    let request = link.framed(&(entry, requests), timeout);
+    let fields = crate::cuts::request_fields(requests.iter().map(|request| request.cut));
+    let request = link.framed_with(&(entry, requests), fields, timeout);
     link.unary(timeout, client(&link).changes_many(request)).await.map(Arc::new)
 }

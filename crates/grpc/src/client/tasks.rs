@@ -22,7 +22,8 @@ impl TaskNode for RemoteTaskNode {
             let timeout = link.time_until(request.deadline);
             let deadline = Instant::now() + timeout;
             let mut client = TasksClient::new(link.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            let reason = match client.run(link.framed(&request, timeout)).await {
+            let fields = crate::cuts::request_fields([request.cut.and_then(storage::WriteCut::time)]);
+            let reason = match client.run(link.framed_with(&request, fields, timeout)).await {
                 Ok(response) => {
                     return task_messages(Messages::Stream { stream: Box::new(response.into_inner()), deadline });
                 }

@@ -81,6 +81,7 @@ fn select() -> SelectRequest {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 
@@ -106,6 +107,7 @@ fn batch(seq: u64, samples: i64) -> Batch {
 
 fn task() -> TaskRequest {
     TaskRequest {
+        cut: None,
         tenant: tenant(),
         query: Bytes::from_static(b"query"),
         partitions: PartitionSet::new(64, [PartitionId(1)]),

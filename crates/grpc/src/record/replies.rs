@@ -124,7 +124,7 @@ variants!(MetricType, "a metric type", {
 
 /// Declares the layout of a struct: its fields in order.
 macro_rules! parts {
-    ($type:ident, $bytes_min:expr, $($part:ident),+) => {
+    ($type:ident, $bytes_min:expr, $($part:ident),+ $(; $in_fields:ident)?) => {
         impl WireRecord for $type {
             const BYTES_MIN: usize = $bytes_min;
 
@@ -133,7 +133,7 @@ macro_rules! parts {
             }
 
             fn get(from: &mut RecordSource<'_>) -> Result<$type, DecodeError> {
-                Ok($type { $($part: WireRecord::get(from)?),+ })
+                Ok($type { $($part: WireRecord::get(from)?),+ $(, $in_fields: None)? })
             }
         }
     };
@@ -144,7 +144,7 @@ parts!(SnapshotHead, 52, of, flags, position, covers, sealed_before, dropped, wa
 parts!(SnapshotReply, 5, reply, tenants);
 parts!(WalMark, 24, replica, run, position);
 parts!(HeadChanges, 33, mark, held_from, appended_from);
-parts!(ChangesRequest, 25, tenant, range, since);
+parts!(ChangesRequest, 25, tenant, range, since; cut);
 parts!(ChangesReply, 38, reply, vouched, head);
 parts!(BatchKey, 16, writer, seq);
 parts!(Metadata, 9, metric_type, help, unit);

@@ -169,6 +169,7 @@ impl WireRecord for SelectRequest {
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         })
     }
 }

@@ -115,6 +115,7 @@ impl WireRecord for TaskRequest {
             is_rule: WireRecord::get(from)?,
             // The call itself has a timeout.
             deadline: None,
+            cut: None,
         })
     }
 }

@@ -25,7 +25,7 @@ use crate::entries::{EntryName, ReceivedEntries};
 use crate::message_stream::{messages, series_messages};
 use crate::record::{PushResponse, ReadReplies, encode, split_large};
 use crate::record::{shards_of, with_shards};
-use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, map_summary, narrowed_by};
+use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, cuts, map_summary, narrowed_by};
 
 /// Maximum length of all batches that the member is processing. Further pushes are rejected as overload.
 const PUSH_BYTES_MAX: usize = 128 << 20;
@@ -98,7 +98,8 @@ impl IngesterService {
 
     async fn receive(&self, request: Request<PushRequest>) -> Result<PushResponse, Status> {
         let deadline = deadline(request.metadata());
-        let PushRequest { to, group, generation, entry_crc32c: crc32c, entry, batch } = request.into_inner();
+        let PushRequest { to, group, generation, entry_crc32c: crc32c, entry, batch, visible_from_ms } =
+            request.into_inner();
         self.gate.own.check(to.as_ref())?;
         let bytes = proto::open(batch, BATCH_BYTES_MAX)?;
         let name = EntryName { group, generation, crc32c };
@@ -112,7 +113,7 @@ impl IngesterService {
             return Ok(PushResponse::Replied(PushReply::Full { limit_bytes: PUSH_BYTES_MAX }));
         };
         let batch = match Batch::from_message(bytes, self.member.series_index().as_deref()) {
-            Ok(batch) => batch,
+            Ok(batch) => batch.with_visible_from(cuts::decode(visible_from_ms)),
             Err(ParseError::UnknownIds) => return Ok(PushResponse::SendFullIds),
             Err(e) => {
                 self.rejected.0.fetch_add(1, Ordering::Relaxed);
@@ -185,14 +186,30 @@ impl Ingester for IngesterService {
         let (call, (entry, messages)) = self.push_gate.admit::<(GroupEntry, Vec<Bytes>)>(request)?;
         let mut batches = Vec::new();
         let mut permits = Vec::new();
-        for message in messages {
+        for (at, message) in messages.into_iter().enumerate() {
             let (batch, permit) = self.accept(&entry, message).unzip();
-            batches.extend(batch);
+            let visible_from = cuts::decode_at(&call.request_fields.visible_from_ms, at);
+            batches.extend(batch.map(|batch| batch.with_visible_from(visible_from)));
             permits.push(permit);
         }
         let mut replies = call.wait(self.member.push_many(entry, batches)).await?.into_iter();
         let responses = permits.iter().map(|permit| permit.as_ref().and_then(|_| replies.next()?));
         call.respond(&Vec::from_iter(responses.map(|reply| reply.map(PushResponse::Replied))))
+    }
+
+    async fn later_samples(
+        &self,
+        request: Request<proto::v1::LaterSamplesRequest>,
+    ) -> Result<Response<proto::v1::LaterSamplesReply>, Status> {
+        let call = self.push_gate.admit_call(request.metadata(), request.get_ref().to.as_ref())?;
+        let proto::v1::LaterSamplesRequest { tenant, samples, .. } = request.into_inner();
+        let tenant = TenantId::new(&tenant).ok_or_else(|| Status::invalid_argument("the tenant is not valid"))?;
+        let decode = |one: proto::v1::SeriesTime| {
+            (model::SeriesId(u128::from(one.id_high) << 64 | u128::from(one.id_low)), TimestampMs(one.time_ms))
+        };
+        let has_later =
+            call.wait(self.member.has_later_samples(tenant, samples.into_iter().map(decode).collect())).await?;
+        Ok(Response::new(proto::v1::LaterSamplesReply { has_later }))
     }
 
     async fn list(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
@@ -217,11 +234,12 @@ impl Ingester for IngesterService {
     }
 
     async fn fetch(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, fetch) = self.replication_gate.admit::<FetchRequest>(request)?;
+        let (mut call, fetch) = self.replication_gate.admit::<FetchRequest>(request)?;
         let id_bytes = call.request_fields.short_id_bytes.map(|bytes| ShortIdBytes::new(bytes as usize));
         let fetched = call.wait(self.member.fetch(fetch)).await?;
         let batch_count = fetched.as_ref().map(|fetched| fetched.batches.len());
         let batches = fetched.map(|fetched| [fetched.batches, fetched.definitions].concat()).unwrap_or_default();
+        call.reply_fields.get_or_insert_default().visible_from_ms = cuts::of_batches(&batches);
         let mut defined = DefinedSeries::default();
         let encoded = batches.iter().map(|batch| match id_bytes {
             Some(id_bytes) => batch.to_message(id_bytes, &mut defined),
@@ -276,6 +294,7 @@ impl Ingester for IngesterService {
 
     async fn changes(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (entry, request)) = self.gate.admit::<(GroupEntry, ChangesRequest)>(request)?;
+        let request = ChangesRequest { cut: cuts::decode_at(&call.request_fields.cuts_ms, 0), ..request };
         let reply = call.wait(self.member.changes(entry, request)).await?;
         Ok(self.with_map(call).stream(messages(&reply, Vec::<bool>::new())))
     }
@@ -284,8 +303,10 @@ impl Ingester for IngesterService {
         let (call, (entry, requests)) = self.gate.admit::<(GroupEntry, Vec<ChangesRequest>)>(request)?;
         check_round(&requests)?;
         // Runs the requests concurrently, so that a peer vouches once for all of them.
-        let responses =
-            FuturesOrdered::from_iter(requests.into_iter().map(|one| self.member.changes(entry.clone(), one)));
+        let with_cut = |(at, one)| ChangesRequest { cut: cuts::decode_at(&call.request_fields.cuts_ms, at), ..one };
+        let responses = FuturesOrdered::from_iter(
+            requests.into_iter().enumerate().map(with_cut).map(|one| self.member.changes(entry.clone(), one)),
+        );
         let replies = responses.map(Result::unwrap_or_default).collect::<Vec<_>>();
         let replies = call.wait(replies.map(Ok).boxed()).await?;
         self.with_map(call).respond(&replies)

@@ -33,7 +33,8 @@ impl Tasks for TasksService {
 
     async fn run(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, task) = self.gate.admit_matchers::<TaskRequest>(request).await?;
-        let task = TaskRequest { deadline: call.deadline.map(tokio::time::Instant::into_std), ..task };
+        let cut = crate::cuts::decode_at(&call.request_fields.cuts_ms, 0).map(storage::WriteCut::Time);
+        let task = TaskRequest { deadline: call.deadline.map(tokio::time::Instant::into_std), cut, ..task };
         Ok(call.stream(self.node.run(task).map(|message| encode(&message))))
     }
 }

@@ -328,7 +328,7 @@ async fn validations_share_a_call() {
     let validate = async |position| {
         let storage::SelectRequest { tenant, range, .. } = select_request();
         let since = vec![storage::WalMark { replica: 1, run: 1, position }];
-        let reply = member.changes(entry.clone(), role_api::ChangesRequest { tenant, range, since }).await;
+        let reply = member.changes(entry.clone(), role_api::ChangesRequest { tenant, range, since, cut: None }).await;
         assert_eq!(reply.unwrap().unwrap().head.mark.position, position);
     };
     tokio::join!(validate(1), validate(2));

@@ -63,6 +63,7 @@ fn good() -> PushRequest {
     let (_, entry) = group_of_a("x:1");
     let named = NamedEntry::from_entry(&entry);
     PushRequest {
+        visible_from_ms: 0,
         to: to_a(),
         group: named.name.group,
         generation: named.name.generation,

@@ -163,6 +163,7 @@ pub(super) fn select_request() -> SelectRequest {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 

@@ -58,7 +58,8 @@ impl HeldPart {
                 if ranges.is_empty() {
                     return false;
                 }
-                self.content = HeldContent::Due(SenderRule::Keep { ranges, newest_marker: TimestampMs::MAX });
+                self.content =
+                    HeldContent::Due(SenderRule::Keep { ranges, newest_marker: TimestampMs::MAX, all_values: false });
             }
             HeldContent::Markers { after, newest } => {
                 let age = now - arrived;

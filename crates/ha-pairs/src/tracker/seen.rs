@@ -105,7 +105,6 @@ impl SeenPair {
         sender: &SurveyedSender,
         pair: Option<&HaPair>,
         shared: Option<&SharedWait>,
-        companion_progress: Option<TimestampMs>,
         now: TimestampMs,
     ) -> Option<TimestampMs> {
         (self.last_request, self.is_unreported) = (now, true);
@@ -121,25 +120,13 @@ impl SeenPair {
         });
         let oldest = oldest.min(now);
         if let Some(pair) = pair.filter(|pair| pair.owner == sender.replica)
-            && !companion_progress.is_some_and(|progress| self.follows_companion(progress, oldest))
+            && self.collision.is_none()
             && self.owner_waits(pair, oldest, shared, now)
         {
             self.replicas[place].last_request = now;
             return None;
         }
         Some(self.replicas[place].observe(sender, DurationMs(self.timeout.0 / 2), now))
-    }
-
-    /// Whether the companion's progress shows that the site has no gap before `oldest`. That does not end a wait during
-    /// which a standby has sent its backlog.
-    fn follows_companion(&self, progress: TimestampMs, oldest: TimestampMs) -> bool {
-        let is_holding = self.collision.as_ref().is_some_and(|collision| collision.holds_since.is_some());
-        oldest - progress <= self.timeout && !(self.gap.is_some() && is_holding)
-    }
-
-    pub(super) fn has_standby_ahead(&self, pair: &HaPair) -> bool {
-        let limit = self.progress_of(&pair.owner) + self.timeout;
-        self.replicas.iter().any(|replica| replica.progress > limit)
     }
 
     /// Decides whether a request of the owner waits after a gap, and records that gap.

@@ -5,12 +5,13 @@ use std::ops::RangeInclusive;
 
 use ha_pairs::{LabelCollision, Tracker};
 use limits::Budget;
-use model::{TenantId, TimestampMs};
+use model::{SampleValue, TenantId, TimestampMs};
 
 use crate::fleet::{Fleet, labelled};
-use crate::support::{Request, name};
+use crate::support::{Request, Value, name};
 
 const CLUSTER: &[&str] = &["cluster"];
+const STALE_NAN: u64 = 0x7ff0_0000_0000_0002;
 
 fn series(metric: &str, cluster: &str, replica: &str, at: i64) -> Request {
     labelled(&[("__name__", metric), ("cluster", cluster), ("prometheus", "k8s"), ("__replica__", replica)], at)
@@ -99,7 +100,7 @@ fn a_target_that_returns_does_not_delay_its_site() {
     let mut fleet = Fleet::with_collision(CLUSTER);
     fleet.scrape(210..=290, |replica, at| vec![series("up", "eu", replica, at)]);
     assert_eq!(fleet.scrape(300..=320, |replica, at| vec![mixed(replica, at)]), 0);
-    assert_eq!(fleet.times_in("db"), [300, 310, 320]);
+    assert_eq!(fleet.times_in("db"), [300, 300, 310, 310, 320, 320]);
 }
 
 #[test]
@@ -111,7 +112,7 @@ fn a_restarted_distributor_waits_only_for_its_first_reply() {
 }
 
 #[test]
-fn no_scrape_interval_or_offset_delays_a_healthy_site_beyond_the_pause_of_a_failover() {
+fn no_scrape_interval_or_offset_delays_a_healthy_site() {
     for (interval, offset) in [(30, 1), (30, 29), (31, 15), (60, 1), (60, 31), (60, 59), (120, 45), (300, 150)] {
         let mut fleet = Fleet::with_collision(CLUSTER);
         let mut queues = [VecDeque::new(), VecDeque::new()];
@@ -125,27 +126,55 @@ fn no_scrape_interval_or_offset_delays_a_healthy_site_beyond_the_pause_of_a_fail
                 while queue.front().is_some_and(|request| fleet.send(to, request)) {
                     queue.pop_front();
                 }
-                assert!(queue.len() <= 2, "{interval} {offset}: {replica} at {at}");
+                assert!(queue.is_empty(), "{interval} {offset}: {replica} at {at}");
             }
         }
         let times = fleet.times_in("db");
-        assert!(times.windows(2).all(|two| (1..2 * interval).contains(&(two[1] - two[0]))), "{times:?}");
+        assert!(times.windows(2).all(|two| two[1] - two[0] <= interval), "{times:?}");
         assert!(times.last() >= Some(&(1500 - 2 * interval)), "{times:?}");
     }
 }
 
 #[test]
-fn during_a_failover_no_sample_of_the_owner_is_acknowledged_before_it_is_stored() {
+fn a_site_keeps_its_series_while_another_site_has_the_owner_of_their_pair() {
+    let of_rome = |metric: &str, replica: &str, at| {
+        let own = [("__name__", metric), ("cluster", "db"), ("host", "rome"), ("__replica__", replica)];
+        Request([series("up", "rome", replica, at).0, labelled(&own, at).0].concat())
+    };
     let mut fleet = Fleet::with_collision(CLUSTER);
-    fleet.scrape(210..=240, |replica, at| vec![series("up", "eu", replica, at)]);
-    assert!(fleet.send(1, &mixed("b", 240)));
-    fleet.until(241);
-    assert!(fleet.state.map().pairs().iter().any(|(_, pair)| pair.paused.is_some()));
-    assert!(!fleet.send(0, &mixed("a", 241)));
-    fleet.deliver(0, &mixed("a", 241));
-    assert!(fleet.now <= 243, "{}", fleet.now);
-    fleet.until(245);
-    assert_eq!(fleet.times_in("db").len(), 1);
+    // Only the replica `b` of Rome runs, and `a` owns `db`.
+    fleet.scrape(210..=220, |replica, at| vec![if replica == "a" { mixed("a", at) } else { of_rome("m", "b", at) }]);
+    assert_eq!(fleet.times_in("db"), [210, 210, 220, 220]);
+    fleet.deliver(1, &of_rome("job:m", "b", 221));
+    assert_eq!(fleet.times_in("db").last(), Some(&221));
+}
+
+#[test]
+fn markers_and_recorded_series_come_only_from_the_owner_of_the_companion() {
+    let marker = |replica: &str| {
+        let mut request = mixed(replica, 210);
+        request.0[1].value = Value::Sample(SampleValue::Float(f64::from_bits(STALE_NAN)));
+        request
+    };
+    let recorded =
+        |replica: &str| Request([series("up", "eu", replica, 210).0, series("job:m", "db", replica, 210).0].concat());
+    for request in [&marker as &dyn Fn(&str) -> Request, &recorded] {
+        let mut fleet = Fleet::with_collision(CLUSTER);
+        fleet.until(210);
+        fleet.deliver(1, &request("b"));
+        assert_eq!(fleet.times_in("db"), [0; 0]);
+        fleet.deliver(0, &request("a"));
+        fleet.until(215);
+        assert_eq!(fleet.times_in("db"), [210]);
+    }
+}
+
+#[test]
+fn after_a_failover_recorded_series_resume_a_timeout_later() {
+    let mut fleet = Fleet::with_collision(CLUSTER);
+    let both = |at| vec![series("up", "eu", "b", at), series("job:m", "eu", "b", at)];
+    fleet.scrape(210..=260, |replica, at| if replica == "b" { both(at) } else { Vec::new() });
+    assert_eq!(fleet.times_in("eu"), [210, 220, 230, 240, 240, 250, 250, 260, 260]);
 }
 
 #[test]
@@ -156,25 +185,6 @@ fn a_site_that_drops_up_behind_a_relay_fails_over_without_a_gap() {
     assert_eq!(fleet.scrape(210..=250, requests), 0);
     assert_eq!(fleet.times_in("db"), [210, 220, 230, 240, 250]);
     assert_eq!(fleet.times_in("eu"), [210, 220, 230, 240, 250]);
-}
-
-#[test]
-fn without_a_leader_the_standby_of_such_a_site_keeps_its_samples() {
-    let mut fleet = Fleet::with_collision(CLUSTER);
-    fleet.has_leader = false;
-    let mut at = 200;
-    loop {
-        at += 10;
-        fleet.until(at);
-        assert!(at < 400 && fleet.send(0, &series("up", "eu", "a", at)));
-        if !fleet.send(0, &mixed("b", at)) {
-            break;
-        }
-    }
-    assert_eq!(at, 330);
-    fleet.has_leader = true;
-    fleet.deliver(0, &mixed("b", at));
-    assert_eq!(fleet.times_in("db"), Vec::from_iter((210..=330).step_by(10)));
 }
 
 #[test]

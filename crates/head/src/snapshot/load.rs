@@ -66,6 +66,7 @@ fn empty_head(disk: Arc<dyn Disk>, snapshots: SnapshotFiles, limits: Limits, fil
         tenants: RwLock::default(),
         files,
         apply_lock: Mutex::new(position),
+        scrapes: Mutex::default(),
         isolation: crate::isolation::Isolation::default(),
         mint: AtomicI64::new(i64::MAX),
         maxt: AtomicI64::new(i64::MIN),

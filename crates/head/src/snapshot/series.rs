@@ -77,7 +77,7 @@ fn can_be_continued(open: &XorState, chunk: &[u8]) -> bool {
 pub(super) fn put_open_histograms(out: &mut Vec<u8>, partition: &Partition, refs: impl Iterator<Item = u32> + Clone) {
     let all = || refs.clone().enumerate().filter_map(|(place, r)| Some((place, partition.get(r).open_histograms()?)));
     let count = all().count();
-    let has_earlier = |s: &MemSeries| s.had_histograms && s.open_histograms().is_none();
+    let has_earlier = |s: &MemSeries| s.marks.had_histograms() && s.open_histograms().is_none();
     let earlier: Vec<_> = refs.clone().enumerate().filter(|(_, r)| has_earlier(partition.get(*r))).collect();
     if count == 0 && earlier.is_empty() {
         return;

@@ -34,6 +34,7 @@ fn request(matchers: Vec<Matcher>, range: TimeRange) -> SelectRequest {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 

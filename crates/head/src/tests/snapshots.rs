@@ -151,6 +151,7 @@ fn new_chunks_never_replace_those_of_a_lost_file() {
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         };
         head.select(&request, Order::Id).unwrap().next_batch().unwrap_err().to_string()
     };

@@ -54,6 +54,7 @@ fn select(head: &Arc<Head>, tenant: &TenantId, shard: Shard, series_max: usize) 
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     };
     head.select(&request, Order::Id).unwrap()
 }

@@ -200,6 +200,7 @@ fn only_the_first_series_have_labels_that_nobody_wants() {
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         };
         let mut selection = HEADS[0].select(&request, Order::Id).unwrap();
         let series = std::iter::from_fn(|| selection.next_batch().unwrap()).flatten();

@@ -20,6 +20,7 @@ impl Place {
             control_plane: Box::new(rulers),
             complete_before: Box::new(|| Some(TimestampMs(8 * HOUR))),
             wall_clock: Arc::new(|| TimestampMs(9 * HOUR)),
+            spreads_within: std::time::Duration::ZERO,
         };
         let request = Request::get(format!("/api/v1/backup{path}")).extension(Caller::for_tests(&[tenant], false));
         let routes = source

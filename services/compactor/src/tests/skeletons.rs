@@ -17,6 +17,7 @@ async fn encodings(place: &Place) -> Vec<ChunkEncoding> {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     };
     let batches: Vec<SeriesBatch> = place.blocks().await.select(request).try_collect().await.unwrap();
     batches.iter().flatten().flat_map(|series| &series.chunks).map(|chunk| chunk.encoding).collect()

@@ -377,22 +377,3 @@ async fn points_beyond_a_limit_are_left_out_and_the_others_are_stored() {
         assert_eq!(server.lines(), [r#"{__name__="m"} 1 1"#]);
     }
 }
-
-#[tokio::test]
-async fn only_deltas_that_become_totals_pin_their_connection() {
-    const DELTA: u8 = 1;
-    const CUMULATIVE: u8 = 2;
-    for (flags, temporality, is_pinned) in [
-        ("otlp-deltatocumulative", DELTA, true),
-        ("otlp-deltatocumulative", CUMULATIVE, false),
-        ("otlp-native-delta", DELTA, false),
-    ] {
-        let point = json!({"timeUnixNano": (AT_MS * 1_000_000).to_string(), "asDouble": 1});
-        let sum = json!({"isMonotonic": true, "aggregationTemporality": temporality, "dataPoints": [point]});
-        let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": "m", "sum": sum}]}]}]});
-        let connection = ConnectionPin::default();
-        let request = Request::post(ROUTE).header(header::CONTENT_TYPE, JSON).extension(connection.clone());
-        let (status, _) = Server::with(flags).send(request.body(Body::from(body.to_string())).unwrap()).await;
-        assert_eq!((status, connection.is_pinned()), (200, is_pinned), "{flags} {temporality}");
-    }
-}

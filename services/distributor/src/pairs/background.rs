@@ -148,8 +148,8 @@ impl Distributor {
         let others = if pair_count > 1 { format!(" Pairs like this: {pair_count}.") } else { String::new() };
         let description = format!(
             "The HA pair {:?}{of_tenant} sends no `up`, and arrives in the requests of the pair {:?}. Its metrics \
-             probably have their own label {label:?}. If several sites have the same value, a failover can discard one \
-             site's series.{others}",
+             probably have their own label {label:?}. They are stored from both replicas, which doubles sums over \
+             time.{others}",
             pair.as_str(),
             companion.as_str()
         );

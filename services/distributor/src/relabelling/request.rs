@@ -36,6 +36,10 @@ impl<'a, S> RelabelledRequest<'a, S> {
 }
 
 impl<S: SampleSource> SampleSource for RelabelledRequest<'_, S> {
+    fn was_held(&self) -> bool {
+        self.source.was_held()
+    }
+
     fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         let mut hashed = Vec::new();
         SeriesId::put_tenant(&self.rules.tenant, &mut hashed);
@@ -150,6 +154,10 @@ impl<A: Appender> Appender for Relabeller<'_, A> {
 
     fn histogram(&mut self, id: SeriesId, timestamp: i64, value: SampleValue) {
         self.appender.histogram(id, timestamp, value);
+    }
+
+    fn start_zero(&mut self, id: SeriesId, timestamp: i64, zero: SampleValue) {
+        self.appender.start_zero(id, timestamp, zero);
     }
 
     fn exemplar(&mut self, id: SeriesId, timestamp: i64, value: f64, labels: &Labels) {

@@ -72,11 +72,12 @@ impl Ingester {
         Some(())
     }
 
-    /// Removes the series that have only deleted samples. `None` if it has to be repeated.
+    /// Removes deleted exemplars, and the series that have only deleted samples. `None` if it has to be repeated.
     pub(crate) async fn free(self: &Arc<Ingester>, deleted: Vec<DeletedRange>) -> Option<()> {
         self.until_peers_have_the_wal().await?;
         let head = self.head().clone();
         let empty = move || {
+            deleted.iter().for_each(|d| head.remove_exemplars(&d.tenant, &d.matchers, d.range));
             deleted.iter().map(|d| head.empty_series(&d.tenant, &d.compiled_matchers(), d.range)).sum::<usize>()
         };
         if tokio::task::spawn_blocking(empty).await.ok()? == 0 {

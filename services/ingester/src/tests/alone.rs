@@ -58,7 +58,7 @@ async fn changes_that_are_vouched_for_include_a_late_sample_that_only_others_ack
     (0..3).for_each(|n| group.pull(n));
     let changes = async |group: &TestGroup, since: Vec<storage::WalMark>| loop {
         let storage::SelectRequest { tenant, range, .. } = everything();
-        let request = role_api::ChangesRequest { tenant, range, since: since.clone() };
+        let request = role_api::ChangesRequest { tenant, range, since: since.clone(), cut: None };
         let reply = group.node(0).changes(group.entry.clone(), request).await.unwrap().unwrap();
         if !reply.vouched.is_empty() {
             break reply.head;

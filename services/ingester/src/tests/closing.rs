@@ -740,6 +740,7 @@ async fn head_begins(recent: &RecentQueryable) -> Option<TimestampMs> {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     };
     let batches: Vec<SeriesBatch> = recent.select(request).try_collect().await.unwrap();
     batches.iter().flatten().flat_map(|series| &series.chunks).map(|chunk| chunk.mint).min()

@@ -64,6 +64,7 @@ fn request() -> SelectRequest {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 

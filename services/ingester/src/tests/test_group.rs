@@ -376,6 +376,7 @@ pub(super) fn everything() -> SelectRequest {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 

@@ -324,7 +324,10 @@ mod tests {
         ]);
         assert_eq!(flags.config.file().to_str(), Some("/etc/prometheus/prometheus.yml"));
         assert_eq!(flags.storage.path.to_str(), Some("/prometheus"));
-        assert_eq!((flags.retention.time(), flags.retention.size.0), (model::DurationMs::hours(30 * 24), 5 << 30));
+        assert_eq!(
+            (flags.retention.time(&flags.bucket), flags.retention.size.0),
+            (model::DurationMs::hours(30 * 24), 5 << 30)
+        );
         assert!(flags.config.enable_lifecycle && !flags.rules.drains_on_stop);
         assert_eq!(flags.query.enable_feature, ["a", "b", "c"]);
         let expected = ["storage.tsdb.min-block-duration", "storage.tsdb.wal-compression", "web.console.libraries"];

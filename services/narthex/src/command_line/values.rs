@@ -12,9 +12,10 @@ pub(super) fn read<'a>(role: &str, flags: impl Iterator<Item = &'a Arg>, given: 
     let entry = |flag: &Arg| match flag.get_long()? {
         // Clients read Prometheus' name.
         "storage.path" if role == "all" => Some(("storage.tsdb.path".to_owned(), text(flag, given))),
-        // The default retention time depends on the retention size.
+        // The default retention time depends on the retention size and the bucket.
         name @ "storage.tsdb.retention.time" => {
-            Some((name.to_owned(), RetentionFlags::from_arg_matches(given).ok()?.time().to_string()))
+            let bucket = crate::flags::BucketFlags::from_arg_matches(given).ok()?;
+            Some((name.to_owned(), RetentionFlags::from_arg_matches(given).ok()?.time(&bucket).to_string()))
         }
         name @ "web.enable-remote-write-receiver" if role != "all" || given.contains_id("control_plane") => {
             Some((name.to_owned(), "true".to_owned()))
@@ -83,6 +84,7 @@ mod tests {
     fn the_default_retention_applies_only_if_no_flag_sets_a_limit() {
         for (flags, expected) in [
             ("--log.level=info", "15d"),
+            ("--objstore.config-file=bucket.yml", "0s"),
             ("--storage.tsdb.retention.size=0", "15d"),
             ("--storage.tsdb.retention.size=10GB", "0s"),
             ("--storage.tsdb.retention.size=10GB --storage.tsdb.retention.time=30d", "30d"),

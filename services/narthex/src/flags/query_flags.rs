@@ -40,7 +40,7 @@ pub(crate) struct ApiFlags {
     #[arg(long = "query.cache-min-samples", value_name = "N", default_value_t = evaluator::result_cache::Options::default().samples_min)]
     pub(crate) cache_min_samples: u64,
     /// Whether a query with missing data returns a partial response with a warning (true) or fails (false). By default
-    /// it fails only if nothing could be read.
+    /// it fails, unless the data is lost for good or its group has failed over.
     #[arg(long = "query.partial-response", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) partial_response: Option<bool>,
     /// Log API queries that take at least this long, with timings by step and node. 0s disables the slow query log.

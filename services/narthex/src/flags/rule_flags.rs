@@ -80,7 +80,7 @@ impl RuleFlags {
         web: &WebFlags,
         query: &QueryFlags,
         api: &ApiOptions,
-        default_lag: DurationMs,
+        state: &rule_runner::AlertStateStore<'_>,
     ) -> rule_runner::Options {
         let settings = RunnerSettings {
             external_url: web.external_url(),
@@ -89,7 +89,8 @@ impl RuleFlags {
             for_grace_period: self.for_grace_period,
             parse: api.parse,
             concurrent_rules_max: if query.enables(CONCURRENT_RULES) { self.max_concurrent_evals } else { 0 },
-            evaluation_lag: self.evaluation_lag.unwrap_or(default_lag),
+            evaluation_lag: self.evaluation_lag.unwrap_or(state.default_evaluation_lag()),
+            scrape_delay: state.scrape_delay(),
             expands_inline: false,
             lookback: api.lookback,
             holds_alerts: self.holds_alerts,

@@ -82,7 +82,7 @@ impl PageCacheFlags {
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct RetentionFlags {
-    /// Block retention: 15d unless a size is set; 0s is forever. The configuration file overrides it.
+    /// Block retention: 15d unless a size or an object store is set; 0s is forever. The configuration file overrides it.
     #[arg(long = "storage.tsdb.retention.time", alias = "storage.tsdb.retention", value_name = "DURATION", value_parser = model_duration)]
     time: Option<DurationMs>,
     /// Maximum size of blocks, WAL and head; 0 is no limit. The configuration file overrides it.
@@ -94,14 +94,11 @@ pub(crate) struct RetentionFlags {
 }
 
 impl RetentionFlags {
-    /// Whether the retention of `config`, which has these flags as its defaults, is the default of these flags.
-    pub(crate) fn is_default_in(&self, config: &config::StorageConfig) -> bool {
-        self.time.is_none() && config.retention() == Some(RETENTION_DEFAULT) && config.retention_size.is_none()
-    }
-
-    /// As in Prometheus, the default applies only if no flag sets a limit. Zero is for ever.
-    pub(crate) fn time(&self) -> DurationMs {
-        self.time.unwrap_or(if self.size.as_limit().is_some() { DurationMs::ZERO } else { RETENTION_DEFAULT })
+    /// Zero is for ever. As in Prometheus, the default applies only if no flag sets a limit. Object storage is for
+    /// long-term storage, so it has no default.
+    pub(crate) fn time(&self, bucket: &BucketFlags) -> DurationMs {
+        let has_default = self.size.as_limit().is_none() && !bucket.is_given();
+        self.time.unwrap_or(if has_default { RETENTION_DEFAULT } else { DurationMs::ZERO })
     }
 }
 

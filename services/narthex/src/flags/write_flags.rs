@@ -57,8 +57,9 @@ impl ReceiverFlags {
     pub(crate) fn node_options(&self, features: &[String], lookback: DurationMs) -> anyhow::Result<Options> {
         let options = self.options(features, lookback)?;
         if options.otlp.is_some_and(|otlp| otlp.deltas == Deltas::Summed) {
-            tracing::warn!(
-                "{SUMMED_DELTAS}: each node has its own totals, so a sender must always reach the same node"
+            bail!(
+                "{SUMMED_DELTAS} works only in a single process, because each node of a cluster would add up a part of \
+                 the deltas. Convert them in an OpenTelemetry Collector, or in `narthex --agent` with this feature"
             );
         }
         Ok(options)

@@ -133,7 +133,8 @@ impl LocalStorage {
         let mut stores: Vec<Arc<dyn Queryable>> = vec![Arc::new(recent)];
         let all_blocks = moving.iter().map(|moving| &moving.blocks).chain([&blocks]).chain(&uploads);
         let listed: Vec<Arc<Blocks>> = all_blocks.cloned().collect();
-        listed.iter().for_each(|blocks| blocks.serve_beside_head(process.clock.clone()));
+        let head_start = ingester.head_start(process.clock.clone());
+        listed.iter().for_each(|blocks| blocks.serve_beside_head(head_start.clone()));
         stores.extend(listed.iter().map(|blocks| blocks.clone() as Arc<dyn Queryable>));
         let imports = listed.iter().map(|blocks| blocks.clone() as Arc<dyn ImportedBlocks>);
         let own = OwnStorage {

@@ -153,10 +153,8 @@ impl RunningNode {
             let sites = self.open_sites(flags, reads.evaluator.store().clone());
             reads.evaluator = reads.evaluator.with_sites(sites);
         }
-        if !self.has(Role::Compactor) {
-            let external = reads.external.clone();
-            self.process.health.add_source(move || external.deletions_problem());
-        }
+        let external = reads.external.clone();
+        self.parts.status.push(Box::new(move |status| status.reads_other_systems = Some(external.has_other_systems())));
         self.reload(|reloaders| reloaders.with("endpoints", reads.endpoints.clone()));
         Ok(self.shared.reads.insert((recent, reads)).clone())
     }

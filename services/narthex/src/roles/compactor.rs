@@ -64,7 +64,7 @@ pub(crate) struct MergeFlags {
     /// Blocks of different groups are compacted into one if their time window has at most this size.
     #[arg(long = "compactor.small-window-size", value_name = "SIZE", default_value = "1GiB", value_parser = byte_size)]
     pub(crate) small_window: ByteSize,
-    /// Keep deletions active after their samples are removed from the blocks. Needed if separate queriers read
+    /// Keep deletions active after their samples are removed from the blocks. That happens anyway while queries read
     /// endpoints or foreign buckets.
     #[arg(long = "compactor.keep-deletions")]
     pub(crate) keep_deletions: bool,
@@ -115,10 +115,10 @@ pub(crate) fn run(flags: &CompactorFlags, values: FlagValues) -> anyhow::Result<
 }
 
 /// A node with all roles also reads the retention of its configuration, which wins.
-fn own_retention(node: &mut RunningNode, flags: &RetentionFlags) -> Box<dyn Fn() -> OwnRetention + Send + Sync> {
-    let flags = flags.clone();
+fn own_retention(node: &mut RunningNode, flags: &CompactorFlags) -> Box<dyn Fn() -> OwnRetention + Send + Sync> {
     if !node.has_all_roles() {
-        return Box::new(move || OwnRetention { time: flags.time(), size: flags.size, is_default: false });
+        let own = OwnRetention { time: flags.retention.time(&flags.bucket), size: flags.retention.size };
+        return Box::new(move || own);
     }
     node.reload(|reloaders| {
         reloaders
@@ -128,11 +128,7 @@ fn own_retention(node: &mut RunningNode, flags: &RetentionFlags) -> Box<dyn Fn()
     Box::new(move || {
         let storage = &active_config.config().storage;
         let time = storage.retention().unwrap_or(DurationMs::ZERO);
-        OwnRetention {
-            time,
-            size: storage.retention_size.unwrap_or_default(),
-            is_default: flags.is_default_in(storage),
-        }
+        OwnRetention { time, size: storage.retention_size.unwrap_or_default() }
     })
 }
 
@@ -160,6 +156,7 @@ pub(super) fn add(node: &mut RunningNode, flags: &CompactorFlags) -> anyhow::Res
         control_plane: Box::new(node.mode.clone()),
         complete_before,
         wall_clock: node.process.clock.clone(),
+        spreads_within: node.mode.member().map_or(std::time::Duration::ZERO, |_| 2 * node.process.timers.upkeep),
     };
     let backups = flags.backup.routes(backup_source, tenants.clone(), retention.clone(), &node.process);
     let mut routes = uploads.merge(backups).merge(progress.routes());
@@ -249,7 +246,7 @@ fn local_inputs(node: &RunningNode, local: Arc<LocalStorage>) -> Inputs {
 }
 
 fn cluster_inputs(node: &mut RunningNode, flags: &CompactorFlags, member: &ClusterLink) -> anyhow::Result<Inputs> {
-    let wanted = own_retention(node, &flags.retention);
+    let wanted = own_retention(node, flags);
     let of_flags = flags.cluster_policy(wanted().time)?;
     let bucket = flags.bucket.open_to_write(&node.flags.storage, &node.process)?;
     let bucket = bucket.with_binding(&node.binding()?);
@@ -367,7 +364,7 @@ mod tests {
         let base = ["narthex", "compactor", "--cluster.control-plane=a:1", "--cluster.node-id=c", "--cluster.zone=z"];
         let line = base.into_iter().chain(["--objstore.config-file=b.yml", flag]);
         let Command::Compactor(flags) = CommandLine::try_parse_from(line)?.command else { panic!("a compactor") };
-        Ok(flags.apply_to(flags.cluster_policy(flags.retention.time())?))
+        Ok(flags.apply_to(flags.cluster_policy(flags.retention.time(&flags.bucket))?))
     }
 
     #[test]

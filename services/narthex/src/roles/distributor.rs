@@ -72,8 +72,11 @@ pub(super) async fn add(
     let is_closed = node.mode.local().is_some()
         && api.is_some_and(|api| !api.enable_remote_write_receiver)
         && !features.iter().any(|feature| feature == crate::flags::RECEIVER);
-    let router =
-        if is_closed { distributor::only_with_credentials(distributor.router()) } else { distributor.router() };
+    let router = if is_closed {
+        distributor::only_with_credentials(distributor.router(), &node.process.health)
+    } else {
+        distributor.router()
+    };
     node.route(router.merge(pairs));
     let otlp = listen_otlp(flags, &node.flags.web, &node.access, &distributor, &node.process).await?;
     node.parts.otlp = otlp.map(|(listener, routes)| match node.mode {

@@ -109,7 +109,7 @@ async fn add_rules(node: &mut RunningNode, flags: &RulerFlags) -> anyhow::Result
         }
     };
     let api_options = flags.query.api_options(&active_config);
-    let options = flags.rules.options(&node.flags.web, &flags.query, &api_options, state.default_evaluation_lag());
+    let options = flags.rules.options(&node.flags.web, &flags.query, &api_options, &state);
     let components = Components {
         state,
         active_config: &active_config,

@@ -38,21 +38,24 @@ pub(crate) async fn exemplars(
     source: &dyn ExemplarSource,
     range: TimeRange,
     sets: Vec<Vec<Matcher>>,
+    missing: &storage::Missing,
 ) -> Result<Vec<ExemplarSeries>, ApiError> {
     let caller = &form.caller;
     let is_merged = global::scope(form)? == ViewScope::Query;
     let replica_labels = &api.options.external.replica_labels;
-    let merged =
-        |tenant: &TenantId, found| if is_merged { replica_labels.merge_exemplars(tenant, found) } else { found };
+    let merged = |tenant: &TenantId, mut found| {
+        api.options.external.deletions.iter().for_each(|deletions| deletions.hide_exemplars(tenant, &mut found));
+        if is_merged { replica_labels.merge_exemplars(tenant, found) } else { found }
+    };
     let Some(tenants) = several(api, caller) else {
         let tenant = caller.tenant()?;
-        return Ok(merged(tenant, source.exemplars(tenant, range, sets).await?));
+        return Ok(merged(tenant, source.exemplars(tenant, range, sets, missing).await?));
     };
     NamedTenant::check_limit(&tenants, &sets)?;
     let mut all = Vec::new();
     let memory = api.reservation(caller);
     let request = |tenant: NamedTenant| {
-        let response = source.exemplars(&tenant.id, range, tenant.stored_sets(&sets)?);
+        let response = source.exemplars(&tenant.id, range, tenant.stored_sets(&sets)?, missing);
         Some(response.map_ok(move |found| (tenant, found)).boxed())
     };
     let mut responses = stream::iter(tenants.into_iter().filter_map(request)).buffered(CONCURRENT_TENANTS_MAX).boxed();
@@ -72,12 +75,13 @@ pub(crate) async fn metadata(
     caller: &Caller,
     source: &dyn MetadataSource,
     family: Option<&str>,
+    missing: &storage::Missing,
 ) -> BTreeMap<String, Vec<Metadata>> {
     if let [tenant] = caller.tenants() {
-        return source.metadata(tenant, family).await;
+        return source.metadata(tenant, family, missing).await;
     }
     let mut all: BTreeMap<String, Vec<Metadata>> = BTreeMap::new();
-    let request = |tenant| source.metadata(tenant, family);
+    let request = |tenant| source.metadata(tenant, family, missing);
     let mut responses = stream::iter(caller.tenants()).map(request).buffered(CONCURRENT_TENANTS_MAX).boxed();
     while let Some(families) = responses.next().await {
         for (family, mut found) in families {

@@ -24,6 +24,11 @@ pub(crate) async fn delete_series(api: &Api, form: &Form) -> ApiResult {
     let administration = enabled(api)?;
     let tenant = form.caller.tenant()?;
     check(form)?;
+    // To ignore `dry_run`, or a misspelled `end`, would delete more than the client wants.
+    if let Some(name) = form.unknown(&["match[]", "start", "end"]) {
+        let name = params::quoted(name);
+        return Err(ApiError::bad_data(format!("unknown parameter {name}: a deletion takes match[], start and end")));
+    }
     if form.all("match[]").next().is_none() {
         return Err(ApiError::bad_data("no match[] parameter provided"));
     }

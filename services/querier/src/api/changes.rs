@@ -44,7 +44,7 @@ pub(crate) async fn changes(api: &Api, form: &Form) -> ApiResult {
     let inquiry = reasons::inquiry(api, form, &view, &evaluator, deadline)?;
     let find = async {
         let metadata = match &api.sources.metadata {
-            Some(source) => across::metadata(&form.caller, &**source, None).await,
+            Some(source) => across::metadata(&form.caller, &**source, None, &storage::Missing::new()).await,
             None => BTreeMap::new(),
         };
         inquiry.changes(ChangesQuery { matchers, start, end, metadata }).await
@@ -57,8 +57,7 @@ pub(crate) async fn changes(api: &Api, form: &Form) -> ApiResult {
     let found =
         found.map_err(|_| ApiError::new(ErrorType::Timeout, "the comparison timed out: narrow the selector"))?;
     let found = found.ok_or(QueryError::Canceled)??;
-    let mut warnings = Vec::from_iter(found.missing);
-    view.check(&warnings)?;
+    let mut warnings = view.check(&found.missing)?;
     warnings.extend(found.warnings);
     let mut rows = found.rows;
     if rows.len() > limit {

@@ -76,7 +76,7 @@ pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
     let name = String::from_utf8_lossy(form.get("name"));
     let wanted = [(METRIC_NAME, "ALERTS"), (STATE, "firing"), ("alertname", &*name)];
     let matchers = wanted.into_iter().filter(|(_, value)| !value.is_empty());
-    let (rule, mut warnings) = RuleFilter::from_form(api, form, &name).await?;
+    let (rule, warnings) = RuleFilter::from_form(api, form, &name).await?;
     let view = RequestView::from_form(api, form)?;
     let mut batches = view.store().select(SelectRequest {
         tenant: view.tenant().clone(),
@@ -91,23 +91,20 @@ pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     });
     let mut found = Episodes { list: Vec::new(), bytes: 0, memory: api.reservation(&form.caller) };
-    let mut has_series = false;
     while let Some(batch) = batches.next().await {
         let mut batch = batch?;
-        has_series |= !batch.is_empty();
         batch.retain(|series| rule.has_made(&series.labels));
         let add = move || batch.into_iter().try_for_each(|series| finder.add(series, &mut found)).map(|()| found);
         found = api.compute(add).await??;
     }
     let missing = Missing::new();
     batches.copy_missing(&missing);
-    warnings.extend(missing.to_vec());
-    view.check(&warnings)?;
-    if missing.is_outage() && !has_series {
-        view.check_outage(&missing.temporary())?;
-    }
+    // These name the rulers that did not respond.
+    warnings.iter().for_each(|warning| missing.add_permanent(warning.clone()));
+    let mut warnings = view.check(&missing)?;
     let write = move || {
         if found.list.len() > limit {
             warnings.push(TRUNCATED.to_owned());

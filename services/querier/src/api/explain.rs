@@ -113,6 +113,10 @@ impl Queryable for CountingStore {
         self.store.depends_on_function(tenant)
     }
 
+    fn cut(&self) -> Option<storage::WriteCut> {
+        self.store.cut()
+    }
+
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.store.label_names(query)
     }

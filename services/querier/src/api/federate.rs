@@ -143,12 +143,11 @@ async fn respond(
     let memory = api.reservation(&form.caller);
     let view = RequestView::in_scope(api, form, ViewScope::Federation)?;
     let missing = Missing::new();
+    let cut = view.store().cut();
     for set in sets {
-        newest.extend(select(api, &view, set, now, &memory, &missing).await?);
+        newest.extend(select(api, &view, set, (now, cut), &memory, &missing).await?);
     }
-    if missing.is_outage() && newest.is_empty() {
-        view.check_outage(&missing.temporary())?;
-    }
+    view.check_without_warnings(&missing)?;
     let (body, escaping, content_type) = match negotiate_protobuf(accept, Escaping::Underscores) {
         Some(escaping) => {
             let content_type = format!("{}; escaping={}", protobuf::CONTENT_TYPE, escaping.as_str());
@@ -174,7 +173,7 @@ async fn select(
     api: &Api,
     view: &RequestView,
     matchers: Vec<Matcher>,
-    now: TimestampMs,
+    (now, cut): (TimestampMs, Option<storage::WriteCut>),
     memory: &Reservation,
     missing: &Missing,
 ) -> Result<Vec<Newest>, ApiError> {
@@ -191,6 +190,7 @@ async fn select(
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut,
     });
     while let Some(batch) = batches.next().await {
         let batch = batch?;
@@ -202,7 +202,6 @@ async fn select(
         newest.extend(found);
     }
     batches.copy_missing(missing);
-    view.check(&batches.missing())?;
     Ok(newest)
 }
 

@@ -205,6 +205,11 @@ impl Form {
         first(&self.pairs[self.url.clone()], name)
     }
 
+    /// The name of a parameter that is not one of `known`.
+    pub(crate) fn unknown(&self, known: &[&str]) -> Option<&[u8]> {
+        self.pairs.iter().map(|(name, _)| name.as_slice()).find(|name| !known.iter().any(|one| one.as_bytes() == *name))
+    }
+
     pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
         self.pairs.iter().filter(move |(n, _)| n == name.as_bytes()).map(|(_, v)| v.as_slice())
     }

@@ -6,7 +6,7 @@ use evaluator::{AcrossTenants, Evaluator, NamedTenant};
 use global_view::{GlobalView, ViewScope};
 use json::put_tree;
 use model::TenantId;
-use storage::Queryable;
+use storage::{Missing, Queryable};
 use tenant_access::Caller;
 
 use super::error::{ApiError, ErrorType};
@@ -57,19 +57,23 @@ impl RequestView {
         across::evaluator(&self.caller, own.over(self.store.clone()))
     }
 
-    /// With `partial_response=false`, missing data is an error.
-    pub(crate) fn check(&self, missing: &[String]) -> Result<(), ApiError> {
-        if self.partial_response != Some(false) || missing.is_empty() { Ok(()) } else { Err(incomplete(missing)) }
+    /// Fails if the client does not accept a result without `missing`. Otherwise returns the warnings.
+    pub(crate) fn check(&self, missing: &Missing) -> Result<Vec<String>, ApiError> {
+        self.check_by(missing, Missing::required).map(|()| missing.to_vec())
     }
 
-    /// Checks a request that has read no series during an outage of the `unavailable` sources. Clients that ignore
-    /// warnings take an empty result for zero. So that is an error, except with `partial_response=true`.
-    pub(crate) fn check_outage(&self, unavailable: &[String]) -> Result<(), ApiError> {
-        if self.partial_response == Some(true) {
-            return Ok(());
-        }
-        let text = format!("no series could be read (partial_response=true answers anyway): {}", named(unavailable));
-        Err(ApiError::new(ErrorType::Overloaded, text))
+    /// Like [`RequestView::check`], for a response that cannot have warnings.
+    pub(crate) fn check_without_warnings(&self, missing: &Missing) -> Result<(), ApiError> {
+        self.check_by(missing, Missing::temporary)
+    }
+
+    fn check_by(&self, missing: &Missing, by_default: fn(&Missing) -> Vec<String>) -> Result<(), ApiError> {
+        let (failing, remedy) = match self.partial_response {
+            Some(true) => return Ok(()),
+            Some(false) => (missing.to_vec(), ""),
+            None => (by_default(missing), ". To get a partial result, send partial_response=true"),
+        };
+        if failing.is_empty() { Ok(()) } else { Err(incomplete(&failing, remedy)) }
     }
 
     pub(crate) fn infos(&self) -> Vec<String> {
@@ -91,14 +95,11 @@ pub(crate) fn scope(form: &Form) -> Result<ViewScope, ApiError> {
     Ok(if is_on(form, "dedup")? { ViewScope::Query } else { ViewScope::Replicas })
 }
 
-/// The error for a client that cannot take warnings.
-pub(crate) fn incomplete(missing: &[String]) -> ApiError {
-    ApiError::new(ErrorType::Overloaded, format!("the answer would be incomplete: {}", named(missing)))
-}
-
-fn named(missing: &[String]) -> String {
+/// The error for missing data. `remedy` is appended to it.
+pub(crate) fn incomplete(missing: &[String], remedy: &str) -> ApiError {
     const NAMED_MAX: usize = 5;
-    missing[..missing.len().min(NAMED_MAX)].join("; ")
+    let named = missing[..missing.len().min(NAMED_MAX)].join("; ");
+    ApiError::new(ErrorType::Overloaded, format!("the result would be incomplete: {named}{remedy}"))
 }
 
 /// A switch in the syntax of Go's `ParseBool` that is on by default.

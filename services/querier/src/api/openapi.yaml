@@ -1023,6 +1023,7 @@ paths:
                       retention: {type: [object, "null"]}
                       expired_before: {type: [integer, "null"]}
                       foreign: {type: array, items: {type: string}}
+                      spreads_within_ms: {type: integer}
         default: {$ref: "#/components/responses/Error"}
   /api/v1/backup/blocks/{block}:
     parameters: [{$ref: "#/components/parameters/tenant"}]
@@ -1085,6 +1086,19 @@ paths:
       tags: [blocks]
       summary: Records the time of a finished backup
       description: Needs --web.enable-backup-api.
+      responses: {"204": {description: Success.}, default: {$ref: "#/components/responses/Error"}}
+  /api/v1/admin/losses:
+    post:
+      operationId: recordLosses
+      tags: [blocks]
+      summary: Records time ranges in which samples are lost, so that queries warn about them
+      description: Needs --web.enable-backup-api.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {type: array, items: {type: array, items: {type: integer}}}
+            example: []
       responses: {"204": {description: Success.}, default: {$ref: "#/components/responses/Error"}}
   /api/v1/upload/limits:
     parameters: [{$ref: "#/components/parameters/tenant"}]
@@ -2038,7 +2052,7 @@ components:
     partial_response:
       name: partial_response
       in: query
-      description: With false, missing data is an error. With true, it is always a warning.
+      description: With true, missing data is a warning. Otherwise it is an error; with false, even if it is recorded as lost.
       schema: {type: boolean}
     dedup: {name: dedup, in: query, description: "With false, replicas are not merged.", schema: {type: boolean}}
     pushdown:

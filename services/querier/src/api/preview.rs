@@ -53,8 +53,7 @@ struct Run<'a> {
     /// Stops the work on the pool when the request ends.
     interrupt: CancelOnDrop,
     /// What could not be read.
-    missing: BTreeSet<String>,
-    has_outage: bool,
+    missing: storage::Missing,
     warnings: BTreeSet<String>,
 }
 
@@ -81,18 +80,14 @@ pub(crate) async fn preview(api: &Api, form: &Form) -> ApiResult {
         progress,
         memory: api.reservation(&form.caller),
         interrupt: CancelOnDrop(Interrupt::default()),
-        missing: BTreeSet::new(),
-        has_outage: false,
+        missing: storage::Missing::new(),
         warnings: BTreeSet::new(),
     };
     // Cancel-safe because it only reads.
     let outcomes = tokio::time::timeout_at(deadline, run.rules(limit)).await;
     let outcomes =
         outcomes.map_err(|_| ApiError::new(ErrorType::Timeout, "the preview timed out: shorten the range"))??;
-    let mut warnings = Vec::from_iter(std::mem::take(&mut run.missing));
-    if run.has_outage && run.progress.series_read() == 0 {
-        run.view.check_outage(&warnings)?;
-    }
+    let mut warnings = run.missing.to_vec();
     let reasons = run.reasons(&outcomes).await?;
     warnings.extend(run.warnings);
     let of_episodes: usize = outcomes.iter().flat_map(|(_, outcome)| &outcome.episodes).map(episode_bytes).sum();
@@ -325,12 +320,9 @@ impl Run<'_> {
         Ok(preview)
     }
 
-    fn record_missing(&mut self, outcome: &QueryOutcome) -> Result<(), ApiError> {
-        self.has_outage |= outcome.is_outage;
-        if self.missing.len() < MISSING_MAX {
-            self.missing.extend(outcome.missing.iter().cloned());
-        }
-        self.view.check(&outcome.missing)
+    fn record_missing(&self, outcome: &QueryOutcome) -> Result<(), ApiError> {
+        self.missing.add_within(&outcome.missing, MISSING_MAX);
+        self.view.check(&outcome.missing).map(drop)
     }
 
     /// A warning if the first evaluation finds no samples of the metric. A recorded series exists only since its rule
@@ -376,6 +368,7 @@ impl Run<'_> {
             deadline: Some(self.deadline.into_std()),
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         });
         while let Some(batch) = batches.next().await {
             if !batch.is_ok_and(|series| series.is_empty()) {

@@ -161,15 +161,10 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
         Ok(outcome)
     };
     let evaluated = api.queries.run(&form.caller, &text, execution, progress.clone(), evaluation).await;
-    let QueryOutcome { mut result, timings, missing, missing_for_now, is_outage, memory, .. } =
-        evaluated.ok_or(QueryError::Canceled)??;
+    let QueryOutcome { mut result, timings, missing, memory, .. } = evaluated.ok_or(QueryError::Canceled)??;
 
-    view.check(&missing)?;
-    if is_outage && progress.series_read() == 0 {
-        view.check_outage(&missing_for_now)?;
-    }
     // Missing data comes first, so that the limit for annotations does not cut it off.
-    let mut warnings = missing;
+    let mut warnings = view.check(&missing)?;
     if limit.is_some_and(|limit| truncate(&mut result.value, limit)) {
         warnings.push(TRUNCATED.to_owned());
     }
@@ -301,8 +296,9 @@ pub(crate) async fn exemplars(api: &Api, form: &Form) -> ApiResult {
     }
     let Some(source) = &api.sources.exemplars else { return Err(ApiError::missing("exemplars in this role")) };
     super::usage::record_lookup(api, form, &matcher_sets, params::range(start, end));
-    let found = across::exemplars(api, form, &**source, params::range(start, end), matcher_sets).await?;
-    Ok(ApiResponse::data(|out| put_list(out, b"[]", &found, put_exemplars)))
+    let missing = storage::Missing::new();
+    let found = across::exemplars(api, form, &**source, params::range(start, end), matcher_sets, &missing).await?;
+    Ok(ApiResponse::with_warnings(missing.to_vec(), |out| put_list(out, b"[]", &found, put_exemplars)))
 }
 
 fn put_exemplars(out: &mut Vec<u8>, series: &ExemplarSeries) {

@@ -88,6 +88,7 @@ impl<'a> RawReader<'a> {
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: if matches!(self.view, RawView::Stored(_)) { None } else { store.cut() },
         };
         let mut attempts = 1;
         'attempts: loop {

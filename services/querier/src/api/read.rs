@@ -176,7 +176,7 @@ async fn respond_to_queries(
     let memory = reader.memory;
     let missing = reader.missing;
     if !missing.temporary().is_empty() {
-        return Err(incomplete(&missing.temporary()));
+        return Err(incomplete(&missing.temporary(), ""));
     }
     let mut response = match response_type {
         ResponseType::Samples => {

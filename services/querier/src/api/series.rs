@@ -42,9 +42,7 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
             select(api, &view, matchers, range, truncation, &mut found, &missing).await?;
         }
     }
-    if missing.is_outage() && found.series.is_empty() {
-        view.check_outage(&missing.temporary())?;
-    }
+    let mut warnings = view.check(&missing)?;
     let SelectedSeries { series: mut found, bytes, memory } = found;
     let sort = move || {
         memory.keep(bytes)?;
@@ -52,7 +50,6 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
         found.dedup();
         let truncated = limit.is_some_and(|limit| found.len() > limit);
         found.truncate(limit.unwrap_or(usize::MAX));
-        let mut warnings = missing.to_vec();
         if truncated {
             warnings.push(TRUNCATED.to_owned());
         }
@@ -110,6 +107,7 @@ async fn select(
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     });
     while let Some(batch) = batches.next().await {
         for series in batch? {
@@ -132,7 +130,7 @@ async fn select(
         }
     }
     batches.copy_missing(missing);
-    view.check(&batches.missing())
+    Ok(())
 }
 
 /// The endpoint `labels`.
@@ -141,8 +139,7 @@ pub(crate) async fn names(api: &Api, form: &Form) -> ApiResult {
     let query = label_query(api, form, limit).await?;
     let view = RequestView::from_form(api, form)?;
     let found = view.store().label_names(query).await?;
-    view.check(&found.warnings)?;
-    texts(api, form, found.values, found.warnings, limit).await
+    texts(api, form, found.values, view.check(&found.missing)?, limit).await
 }
 
 /// The endpoint `label/<name>/values`.
@@ -160,8 +157,7 @@ pub(crate) async fn values(api: &Api, form: &Form) -> ApiResult {
     let query = label_query(api, form, limit).await?;
     let view = RequestView::from_form(api, form)?;
     let found = view.store().label_values(&name, query).await?;
-    view.check(&found.warnings)?;
-    texts(api, form, found.values, found.warnings, limit).await
+    texts(api, form, found.values, view.check(&found.missing)?, limit).await
 }
 
 async fn label_query(api: &Api, form: &Form, limit: Option<usize>) -> Result<LabelQuery, ApiError> {

@@ -154,7 +154,11 @@ impl StoreApi {
                 api.in_turn(&self.slots, caller, self.texts(caller, request, compression)).await?
             }
         };
-        if aborts && !missing.is_empty() { Err(Failure(GrpcCode::Aborted, incomplete(&missing))) } else { Ok(messages) }
+        if aborts && !missing.is_empty() {
+            Err(Failure(GrpcCode::Aborted, incomplete(&missing, "")))
+        } else {
+            Ok(messages)
+        }
     }
 
     /// Thanos' header stands for `X-Scope-OrgID` if a call lacks that. Its default names no tenant, unless the file has it.
@@ -239,7 +243,8 @@ impl StoreApi {
         request: StoreApiRequest,
         compression: GrpcCompression,
     ) -> Result<(Messages, Vec<String>), ApiError> {
-        let LabelQueryResult { mut values, warnings } = self.find_texts(caller, &request).await?;
+        let LabelQueryResult { mut values, missing } = self.find_texts(caller, &request).await?;
+        let warnings = missing.to_vec();
         if request.limit > 0 {
             values.truncate(request.limit as usize);
         }
@@ -272,7 +277,7 @@ impl StoreApi {
             return Ok(store.label_values(&request.label, query).await?);
         }
         // The announced labels exist if any series matches.
-        let LabelQueryResult { values: names, warnings } = store.label_names(query).await?;
+        let LabelQueryResult { values: names, missing } = store.label_names(query).await?;
         let values = match announced {
             _ if names.is_empty() => Vec::new(),
             Some(value) => vec![value.to_owned()],
@@ -282,7 +287,7 @@ impl StoreApi {
                 all.into_iter().filter(|name| !is_removed(name)).collect()
             }
         };
-        Ok(LabelQueryResult { values, warnings })
+        Ok(LabelQueryResult { values, missing })
     }
 }
 

@@ -148,7 +148,7 @@ async fn match_unnamed(
         let Some(matcher_sets) = api.compute(move || copy.matcher_sets()).await? else { continue };
         let query = LabelQuery { tenant: tenant.clone(), range, matcher_sets, limit: None };
         if let Ok(found) = api.evaluator.store().label_values(METRIC_NAME, query).await
-            && found.warnings.is_empty()
+            && found.missing.is_empty()
         {
             memory.keep(found.values.iter().map(|name| held::text_bytes(name)).sum())?;
             group.metrics = Some(found.values.into_iter().collect());
@@ -231,6 +231,7 @@ impl MetricReader<'_> {
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         });
         while let Some(batch) = batches.next().await {
             batch?.into_iter().filter(|series| shard.contains(series.id)).try_for_each(&mut found)?;

@@ -82,6 +82,7 @@ fn request(tenant: &str, name: &str) -> SelectRequest {
         deadline: None,
         sources: None,
         narrowed_by: Vec::new(),
+        cut: None,
     }
 }
 
@@ -153,8 +154,7 @@ async fn a_deletion_hides_samples_and_series() {
         assert_eq!(querier.samples("x", &[]).await, ["n=1: 20=3"], "{kind:?}");
         let (_, body) = querier.get("/api/v1/series", &[("match[]", "x")]).await;
         assert_eq!(body["data"], json!([{ "__name__": "x", "n": "1" }]), "{kind:?}");
-        let problem = querier.external.deletions_problem().unwrap();
-        assert!(problem.description.starts_with("1 deletions hide samples of endpoints"), "{kind:?}");
+        assert!(querier.external.has_other_systems(), "{kind:?}");
     }
 }
 

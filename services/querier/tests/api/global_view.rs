@@ -205,7 +205,6 @@ impl Querier {
         let endpoints = open_with(options, None, others.replica_labels.clone(), &process);
         configure(&endpoints, "").await.unwrap();
         let external = Arc::new(ExternalSources { endpoints: Some(endpoints.clone()), ..others });
-        // So responses without series have their warnings, too.
         let options = ApiOptions { external: external.clone(), partial_response: Some(true), ..ApiOptions::default() };
         let (address, _) = start_with(store(own), options).await;
         let querier = Querier { address, endpoints, external, process };
@@ -351,16 +350,16 @@ async fn an_endpoint_that_fails_is_named_with_its_address_labels_and_time() {
 }
 
 #[tokio::test]
-async fn an_outage_is_when_all_endpoints_that_could_match_have_failed() {
+async fn a_failed_endpoint_that_could_match_fails_a_query_by_default() {
     let failing = Fake::start("region=eu", &EU).await;
     let other = Fake::start("region=us", &[]).await;
     let querier = Querier::start(&[], options(&[&failing.address, &other.address])).await;
     let by_default = ApiOptions { external: querier.external.clone(), ..ApiOptions::default() };
     let querier = Querier { address: start_with(store(&[]), by_default).await.0, ..querier };
     failing.set(Mood::Fails);
-    for (selector, expected) in [("none", "warning: "), (r#"x{region="eu"}"#, "503: no series could be read")] {
+    for selector in ["none", r#"x{region="eu"}"#] {
         let found = querier.samples(selector, &[]).await;
-        assert!(found[0].starts_with(expected) && found[0].contains(&failing.address), "{found:?}");
+        assert!(found[0].starts_with("503: the result would be") && found[0].contains(&failing.address), "{found:?}");
     }
 }
 
@@ -409,7 +408,7 @@ async fn the_warning_of_an_endpoint_counts_as_missing_data() {
     assert_eq!(querier.samples("x", &[]).await, ["region=eu: 0=1 10=2".to_owned(), format!("warning: {warning}")]);
     assert_eq!(
         querier.samples("x", &[("partial_response", "0")]).await,
-        [format!("503: the answer would be incomplete: {warning}")]
+        [format!("503: the result would be incomplete: {warning}")]
     );
 }
 

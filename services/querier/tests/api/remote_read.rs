@@ -259,7 +259,12 @@ async fn entries_of_remote_read_are_asked_as_prometheus_asks_them() {
         global_view::configure(&endpoints, &config).await.unwrap();
         let (address, _) = start_with(
             store,
-            ApiOptions { external: crate::global_view::external(&endpoints), ..ApiOptions::default() },
+            // Prometheus returns partial results.
+            ApiOptions {
+                external: crate::global_view::external(&endpoints),
+                partial_response: Some(true),
+                ..ApiOptions::default()
+            },
         )
         .await;
 

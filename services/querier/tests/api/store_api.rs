@@ -155,7 +155,9 @@ impl Queryable for Incomplete {
     }
 
     fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
-        Box::pin(async { Ok(LabelQueryResult { values: Vec::new(), warnings: vec!["group 1 is down".to_owned()] }) })
+        Box::pin(async {
+            Ok(LabelQueryResult { values: Vec::new(), missing: storage::Missing::from_iter(["group 1 is down"]) })
+        })
     }
 
     fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
@@ -167,7 +169,7 @@ impl Queryable for Incomplete {
 async fn missing_data_is_a_warning_or_an_error_and_chunks_are_plain_and_do_not_overlap() {
     let api = api(Incomplete, ApiOptions::default());
     let router = api.store_api(labels(""), Access::default());
-    let incomplete = "the answer would be incomplete: group 1 is down";
+    let incomplete = "the result would be incomplete: group 1 is down";
     assert_eq!(call(&router, &request(StoreApiMethod::Series, &[])).await, ["warning: group 1 is down", "10-30 50-50"]);
     assert_eq!(call(&router, &request(StoreApiMethod::LabelNames, &[])).await, ["warning: group 1 is down"]);
     for method in StoreApiMethod::ALL {

@@ -59,6 +59,17 @@ impl Stores {
     }
 }
 
+fn missing_of(tenant: &TenantId) -> Missing {
+    let missing = Missing::new();
+    match tenant.as_str() {
+        "lossy" => missing.add("a block of lossy".to_owned()),
+        "down" => missing.add_failed_over("a group of down".to_owned()),
+        "holed" => missing.add_permanent("blocks of équipe\n".to_owned()),
+        _ => {}
+    }
+    missing
+}
+
 impl Queryable for Stores {
     fn select(&self, request: SelectRequest) -> Selection {
         assert!(!request.matchers.iter().all(Matcher::matches_empty));
@@ -66,14 +77,7 @@ impl Queryable for Stores {
         let tenant = request.tenant.clone();
         let gate = self.gate.clone();
         let is_busy = self.is_busy;
-        let missing = Missing::from_iter((tenant.as_str() == "lossy").then_some("a block of lossy"));
-        if tenant.as_str() == "down" {
-            missing.add("all groups of down".to_owned());
-            missing.mark_outage();
-        }
-        if tenant.as_str() == "holed" {
-            missing.add_permanent("blocks of équipe\n".to_owned());
-        }
+        let missing = missing_of(&tenant);
         let found = self.get(&tenant).select(request);
         let batch = async move {
             if let Some(gate) = gate {
@@ -91,7 +95,9 @@ impl Queryable for Stores {
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
-        self.get(&query.tenant).label_names(query)
+        let missing = missing_of(&query.tenant);
+        let found = self.get(&query.tenant).label_names(query);
+        Box::pin(async move { Ok(LabelQueryResult { missing, ..found.await? }) })
     }
 
     fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
@@ -106,6 +112,7 @@ impl ExemplarSource for Stores {
         tenant: &TenantId,
         _: TimeRange,
         sets: Vec<Vec<Matcher>>,
+        _: &storage::Missing,
     ) -> BoxFuture<'static, Result<Vec<ExemplarSeries>, SelectError>> {
         let all = self.get(tenant).all_series().into_iter().map(|series| series.labels);
         let found = all.filter(|labels| sets.iter().any(|set| set.iter().all(|m| m.matches_labels(labels))));
@@ -114,7 +121,12 @@ impl ExemplarSource for Stores {
 }
 
 impl MetadataSource for Stores {
-    fn metadata(&self, tenant: &TenantId, _: Option<&str>) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>> {
+    fn metadata(
+        &self,
+        tenant: &TenantId,
+        _: Option<&str>,
+        _: &storage::Missing,
+    ) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>> {
         let of =
             |help: &str| vec![Metadata { metric_type: MetricType::Gauge, help: help.to_owned(), unit: String::new() }];
         std::future::ready([("own".to_owned(), of(tenant.as_str())), ("same".to_owned(), of("same"))].into()).boxed()
@@ -228,7 +240,10 @@ async fn a_query_reads_its_tenants_and_tells_several_apart_by_a_label() {
     ] {
         assert_eq!(query(&router, tenants, expr).await, expected, "{tenants}: {expr}");
     }
-    assert_eq!(get(&router, "a|lossy", "query?query=x").await["warnings"], json!(["a block of lossy"]));
+    assert_eq!(
+        get(&router, "a|lossy", "query?query=x&partial_response=true").await["warnings"],
+        json!(["a block of lossy"])
+    );
     assert_eq!(get(&router, "a|b", "explain?time=0&query=x").await["data"]["parts"][0]["series"], 3);
 }
 
@@ -367,6 +382,7 @@ async fn many_tenants_are_read_in_rounds_with_sorted_ids_and_one_limit_for_serie
             deadline: None,
             sources: None,
             narrowed_by: Vec::new(),
+            cut: None,
         })
     };
     select(200).next().await.unwrap().unwrap();
@@ -482,33 +498,47 @@ async fn endpoints_belong_to_the_default_tenant_also_for_rules() {
 }
 
 #[tokio::test]
-async fn a_query_that_reads_no_series_in_an_outage_fails_unless_partial_responses_are_chosen() {
+async fn a_query_that_lacks_data_fails_unless_partial_responses_are_chosen() {
     let stores = Arc::new(Stores::from_tenants(&[("a", &[r#"ALERTS{alertstate="firing"} 1"#])]));
     for (default, parameter, tenants, expected) in [
-        (None, "", "down", 503),
-        (None, "", "lossy", 200),
+        (None, "", "lossy", 503),
+        (None, "", "a|lossy", 503),
         (None, "", "a|down", 200),
         (None, "", "holed", 200),
         (None, "", "empty", 200),
-        (None, "true", "down", 200),
-        (Some(true), "", "down", 200),
+        (None, "false", "down", 503),
+        (None, "false", "holed", 503),
+        (None, "true", "lossy", 200),
+        (Some(true), "", "lossy", 200),
         (Some(true), "false", "a|lossy", 503),
         (Some(false), "", "a|lossy", 503),
         (Some(false), "true", "lossy", 200),
     ] {
         let options = ApiOptions { partial_response: default, ..ApiOptions::default() };
         let router = api(&stores, evaluator(&stores, 4), options).router();
-        // What counts is what was read, not whether the result is empty.
         let requested = "query=absent(ALERTS)&match[]=ALERTS&time=0&start=0&end=9&step=9\
                      &group=%7Bname:+g,+rules:+[%7Balert:+A,+expr:+absent(ALERTS)%7D]%7D";
-        for route in ["query", "query_range", "series", "episodes", "preview"] {
+        for route in ["query", "query_range", "series", "labels", "episodes", "preview"] {
             let request = Request::get(format!("/api/v1/{route}?{requested}&partial_response={parameter}"));
             let (status, body) = send(&router, tenants, request.body(Body::empty()).unwrap()).await;
             let body = String::from_utf8(body).unwrap();
             assert_eq!(status, expected, "{route} of {tenants}, {default:?}, {parameter:?}: {body}");
             assert_eq!(body.contains("a block of lossy"), tenants.contains("lossy"), "{body}");
-            assert_eq!(body.contains("all groups of down"), tenants.contains("down"), "{body}");
+            assert_eq!(body.contains("a group of down"), tenants.contains("down"), "{body}");
         }
+    }
+}
+
+#[tokio::test]
+async fn federation_has_no_warnings_and_so_fails_while_any_data_can_return() {
+    let stores = Arc::new(Stores::default());
+    let router = api(&stores, evaluator(&stores, 4), ApiOptions::default()).router();
+    for (tenant, parameter, expected) in
+        [("lossy", "", 503), ("down", "", 503), ("holed", "", 200), ("lossy", "true", 200), ("holed", "false", 503)]
+    {
+        let request = Request::get(format!("/federate?match[]=m&partial_response={parameter}"));
+        let (status, _) = send(&router, tenant, request.body(Body::empty()).unwrap()).await;
+        assert_eq!(status, expected, "{tenant}, {parameter:?}");
     }
 }
 
@@ -519,7 +549,7 @@ async fn a_preview_divides_a_range_with_too_many_series_and_names_missing_data()
     let limits = Limits { series_max: 1, ..Limits::default() };
     let evaluator = Evaluator::new(stores.clone(), ComputePool::start(1, 64).unwrap(), limits);
     let router = api(&stores, evaluator.with_tenants(tenants()), ApiOptions::default()).router();
-    let route = "preview?start=0&end=3000&group={name: g, rules: [{alert: A, expr: m}]}";
+    let route = "preview?partial_response=true&start=0&end=3000&group={name: g, rules: [{alert: A, expr: m}]}";
     let response = get(&router, "lossy", route).await;
     assert_eq!(response["data"]["rules"][0]["firings"], 3, "{response}");
     assert_eq!(response["warnings"], json!(["a block of lossy"]));

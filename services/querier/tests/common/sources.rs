@@ -75,7 +75,12 @@ impl RuleSource for FakeProcess {
 }
 
 impl MetadataSource for FakeProcess {
-    fn metadata(&self, _tenant: &TenantId, family: Option<&str>) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>> {
+    fn metadata(
+        &self,
+        _tenant: &TenantId,
+        family: Option<&str>,
+        _: &storage::Missing,
+    ) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>> {
         let mut families: BTreeMap<String, Vec<Metadata>> = BTreeMap::new();
         for m in self.metadata_of(family) {
             families.entry(m.family).or_default().push(m.metadata);

@@ -198,7 +198,7 @@ impl Queryable for MemoryStore {
 }
 
 fn label_result(values: BTreeSet<String>) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
-    let response = LabelQueryResult { values: values.into_iter().collect(), warnings: Vec::new() };
+    let response = LabelQueryResult { values: values.into_iter().collect(), ..LabelQueryResult::default() };
     Box::pin(async move { Ok(response) })
 }
 
@@ -208,6 +208,7 @@ impl ExemplarSource for MemoryStore {
         _tenant: &TenantId,
         range: TimeRange,
         sets: Vec<Vec<Matcher>>,
+        _: &storage::Missing,
     ) -> BoxFuture<'static, Result<Vec<ExemplarSeries>, SelectError>> {
         let wanted = |labels: &Labels| sets.iter().any(|set| set.iter().all(|m| m.matches_labels(labels)));
         let within = |e: &Exemplar| range.contains(e.timestamp.unwrap());

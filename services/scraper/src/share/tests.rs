@@ -206,7 +206,7 @@ fn only_separate_scrapers_on_several_hosts_mix_machines() {
 
 #[test]
 fn a_new_cluster_of_equal_nodes_never_has_the_instance_localhost() {
-    let mut control_plane = TestControlPlane::with_id(ClusterId::new_all_in_one(1), &[]);
+    let mut control_plane = TestControlPlane::with_id(ClusterId(1), &[]);
     control_plane.join_as("a", Roles::ALL, "a:9095");
     assert_eq!(duties(control_plane.map(), &target("localhost:9100", &[], "")), ["a a:9100"]);
 }

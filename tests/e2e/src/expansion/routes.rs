@@ -59,7 +59,7 @@ const PLAIN_ROUTES: &str = "
     /api/v1/status/senders /api/v1/status/usage /api/v1/upload/limits /api/v1/upload/block/{block}/check
     /api/v1/backup /api/v1/backup/blocks/{block} /api/v1/backup/blocks/{block}/{*path}
     /api/v1/import/prometheus/metrics/{*labels}
-    /api/v1/next_scrape /api/v1/backup/complete /api/v1/backup/emptied/{block} /api/v1/status/tenants/unlisted
+    /api/v1/next_scrape /api/v1/backup/complete /api/v1/admin/losses /api/v1/backup/emptied/{block} /api/v1/status/tenants/unlisted
 ";
 
 pub struct Route {

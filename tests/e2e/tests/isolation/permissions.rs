@@ -276,6 +276,11 @@ fn a_single_process_takes_samples_only_with_credentials_or_the_flag() -> Result<
         ensure!(is_open(&setup, target, vec![bearer("write")])?, "{target} rejects a token");
     }
     server.stop()?;
+    std::fs::write(folder.path().join("tenants.yml"), format!("enabled: false\n{}\n", operator::ENTRY))?;
+    std::fs::remove_dir_all(setup.data())?;
+    let server = setup.start()?;
+    ensure!(!is_open(&setup, "/api/v1/write", vec![bearer(operator::TOKEN)])?, "a token counts without tenants");
+    server.stop()?;
     let mut with_users = setup.clone();
     with_users.flags = Mode::Users.flags(folder.path())?;
     let server = with_users.start()?;
@@ -301,6 +306,8 @@ fn a_sender_that_meets_a_closed_receiver_logs_the_flag_and_loses_nothing() -> Re
     wait::until("the sender logs the flag", PATIENCE, || {
         Ok(sender.process.log().contains("start it with --web.enable-remote-write-receiver").then_some(()))
     })?;
+    let problems = closed.setup.client().get("/-/ready")?.body;
+    ensure!(String::from_utf8_lossy(&problems).contains("--web.enable-remote-write-receiver"), "no problem is listed");
     closed.stop()?;
     receiver.has_receiver = true;
     let mut open = receiver.start()?;

@@ -96,7 +96,7 @@ fn check_of_api(route: &str) -> Option<Check> {
         "admin/tsdb/delete_series" => Check::DeletesSeries,
         "admin/tsdb/clean_tombstones" => Check::Admin,
         "status/queries/{id}/cancel" => Check::CancelsQuery,
-        "admin/tsdb/snapshot" | "status/retention" | "admin/removals/now" => Check::Operator("POST"),
+        "admin/tsdb/snapshot" | "status/retention" | "admin/removals/now" | "admin/losses" => Check::Operator("POST"),
         "status/flags/given" | "status/cluster" | "status/problems" | "status/removals" | "notifications"
         | "stores" => Check::Operator("GET"),
         "status/tenants/unlisted" | "status/self_metrics" | "next_scrape" => Check::Operator("GET"),

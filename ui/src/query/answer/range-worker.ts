@@ -34,6 +34,7 @@ async function queryRange({ base, headers, query, start, end, stepSeconds }: Ran
     end: String(end),
     step: String(stepSeconds),
     stats: 'true',
+    partial_response: 'true',
   });
   const response = await send(`${base}api/v1/query_range`, { method: 'POST', body, headers });
   if (!response.ok || !response.body) {

@@ -393,7 +393,7 @@ impl Search<'_> {
         let response = tokio::time::timeout_at(self.inquiry.deadline, response).await;
         let response = response.map_err(|_| Obstacle("the search timed out".to_owned()))?;
         let response = response.map_err(|error| Obstacle(error.to_string()))?;
-        Obstacle::check_missing(&response.warnings)?;
+        Obstacle::check_missing(&response.missing.to_vec())?;
         Ok(response.values)
     }
 

@@ -162,7 +162,7 @@ impl AllFlags {
     pub(crate) fn config_source(&self) -> ConfigSource {
         let source = self.config.source();
         let by_feature = self.query.enables("auto-reload-config").then_some(self.config.auto_reload_interval);
-        let retention = self.retention.time();
+        let retention = self.retention.time(&self.bucket);
         let retention_size = self.retention.size;
         let scrape_features = scrape_features(&self.query.enable_feature);
         ConfigSource {

@@ -12,11 +12,17 @@ use storage::SelectError;
 pub(super) struct ClusterSources(pub(super) Cluster);
 
 impl MetadataSource for ClusterSources {
-    fn metadata(&self, tenant: &TenantId, family: Option<&str>) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>> {
+    fn metadata(
+        &self,
+        tenant: &TenantId,
+        family: Option<&str>,
+        missing: &storage::Missing,
+    ) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>> {
         let tenant = tenant.clone();
+        let missing = missing.clone();
         let family = family.map(str::to_owned);
         async move {
-            let all = self.0.metadata(tenant).await.into_iter();
+            let all = self.0.metadata(tenant, &missing).await.into_iter();
             all.filter(|(name, _)| family.as_ref().is_none_or(|f| f == name)).map(|(name, m)| (name, vec![m])).collect()
         }
         .boxed()
@@ -29,9 +35,11 @@ impl ExemplarSource for ClusterSources {
         tenant: &TenantId,
         range: TimeRange,
         matcher_sets: Vec<Vec<Matcher>>,
+        missing: &storage::Missing,
     ) -> BoxFuture<'static, Result<Vec<ExemplarSeries>, SelectError>> {
         let cluster = self.0.clone();
         let tenant = tenant.clone();
-        async move { Ok(cluster.exemplars(tenant, range, matcher_sets).await) }.boxed()
+        let missing = missing.clone();
+        async move { Ok(cluster.exemplars(tenant, range, matcher_sets, &missing).await) }.boxed()
     }
 }

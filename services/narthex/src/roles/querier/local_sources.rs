@@ -22,7 +22,12 @@ pub(crate) struct LocalSources {
 }
 
 impl MetadataSource for LocalSources {
-    fn metadata(&self, tenant: &TenantId, family: Option<&str>) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>> {
+    fn metadata(
+        &self,
+        tenant: &TenantId,
+        family: Option<&str>,
+        _: &storage::Missing,
+    ) -> BoxFuture<'_, BTreeMap<String, Vec<Metadata>>> {
         let mut families: BTreeMap<String, Vec<Metadata>> = BTreeMap::new();
         let wanted = |name: &str| family.is_none_or(|f| f == name);
         for (name, metadata) in self.ingester.head().metadata(tenant) {
@@ -48,6 +53,7 @@ impl ExemplarSource for LocalSources {
         tenant: &TenantId,
         range: TimeRange,
         matcher_sets: Vec<Vec<Matcher>>,
+        _: &storage::Missing,
     ) -> BoxFuture<'static, Result<Vec<ExemplarSeries>, SelectError>> {
         futures::future::ready(Ok(self.ingester.head().exemplars(tenant, range, &matcher_sets))).boxed()
     }
