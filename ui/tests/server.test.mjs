@@ -65,6 +65,9 @@ const check = describePage(start, async (narthex) => {
   await narthex.remove();
 });
 
+/** With any parameters. */
+const METRIC_NAMES = ({ pathname }) => pathname.endsWith('/label/__name__/values');
+
 /** The editor ignores keys for a moment after its list of proposals has opened. */
 const PROPOSALS_IGNORE_KEYS_MS = 200;
 
@@ -252,7 +255,7 @@ check('draws two expressions in one graph, with a step and a logarithmic axis', 
 });
 
 check('completes a name with dots to one in quotes', async (page, { url }) => {
-  await page.route('**/label/__name__/values', (route) =>
+  await page.route(METRIC_NAMES, (route) =>
     route.fulfill({ json: { status: 'success', data: ['http.server.active'] } }),
   );
   await page.goto(url);
@@ -273,7 +276,7 @@ check('runs an expression that ends with a bracket, also after a pause', async (
 });
 
 check('runs a name that the list of metrics lacks, not a keyword that contains it', async (page, { url }) => {
-  await page.route('**/label/__name__/values', (route) => route.fulfill({ json: { status: 'success', data: [] } }));
+  await page.route(METRIC_NAMES, (route) => route.fulfill({ json: { status: 'success', data: [] } }));
   await page.goto(url);
   await page.waitForSelector('.cm-content:focus');
   await page.keyboard.type('up', { delay: 40 });
@@ -286,7 +289,7 @@ check('runs a name that the list of metrics lacks, not a keyword that contains i
 check('opens no proposals for a field that was left', async (page, { url }) => {
   let answer;
   const isLeft = new Promise((resolve) => (answer = resolve));
-  await page.route('**/label/__name__/values', (route) => isLeft.then(() => route.continue()));
+  await page.route(METRIC_NAMES, (route) => isLeft.then(() => route.continue()));
   await page.goto(url);
   await page.waitForSelector('.cm-content:focus');
   await page.keyboard.type('node_lo', { delay: 60 });

@@ -163,8 +163,11 @@ check('tells a tenant on every page that its series are rejected', async (page, 
 check('says why the tenant of a link is refused', async (page, { trusting: { url } }) => {
   const refused = watchRefusals(page);
   const open = (tenant) => page.goto(`${url}${queryPath('stock')}&${new URLSearchParams({ tenant })}`);
+  // Only an operator gets the list of tenants.
+  await asOperator(page);
   await open(ODD_TEXT);
   await see(page, `The tenant ${ODD_TEXT} is not in the tenants file.`);
+  await page.setExtraHTTPHeaders({});
   await enterToken(page, TOKENS.a);
   await see(page, 'apples');
   await open('team-b');
