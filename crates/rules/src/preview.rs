@@ -2,6 +2,8 @@
 //!
 //! The transitions are those of [`Alert`]. A live evaluation expands all templates for each element. A preview expands
 //! labels once for a series unless they depend on the value or the time, and annotations once for an episode.
+//!
+//! A preview can begin with a warm-up: evaluations before its range, which only establish the state of the alerts.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -34,6 +36,10 @@ pub struct AlertPreview {
     episodes: VecDeque<(Episode, VectorSample)>,
     episodes_max: usize,
     last_at: TimeNs,
+    /// The first evaluation after the warm-up.
+    range_start: TimestampMs,
+    /// [`Slot::unsettled_until`] of labels that have had no element yet.
+    unsettled_until: TimestampMs,
     outcome: PreviewOutcome,
 }
 
@@ -52,7 +58,7 @@ pub struct PreviewOptions {
 pub struct PreviewOutcome {
     /// Number of episodes, including those that are not listed.
     pub firings: usize,
-    /// The total length of all episodes.
+    /// The total length of all episodes within the range.
     pub firing_time: DurationMs,
     /// The episodes, newest first.
     pub episodes: Vec<Episode>,
@@ -95,8 +101,12 @@ struct Slot {
     alert: Option<Alert>,
     /// The last evaluation that had an element with these labels.
     seen_at: Option<TimeNs>,
-    /// While the alert fires: the number of its episode, and its start.
-    firing: Option<(usize, TimeNs)>,
+    /// While the alert fires in the range: the number of its episode, and since when its time counts.
+    firing: Option<(usize, TimestampMs)>,
+    /// While the alert fires in the warm-up: the element that made it fire.
+    fired_by: Option<VectorSample>,
+    /// An element before this time may continue an alert from before the warm-up.
+    unsettled_until: TimestampMs,
 }
 
 type Point<'a> = (TimestampMs, f64, Option<&'a Arc<FloatHistogram>>);
@@ -146,8 +156,36 @@ impl AlertPreview {
             episodes: VecDeque::new(),
             episodes_max,
             last_at: TimeNs::default(),
+            range_start: TimestampMs(0),
+            unsettled_until: TimestampMs(0),
             outcome: PreviewOutcome::default(),
         }
+    }
+
+    /// Makes the evaluations from `first` until before `range_start` a warm-up. The outcome has only the episodes that
+    /// reach into the range, with their true start.
+    pub fn with_warm_up(mut self, first: TimestampMs, range_start: TimestampMs) -> AlertPreview {
+        self.range_start = range_start;
+        self.unsettled_until = first - self.templates.group.interval + self.resolving_gap();
+        self
+    }
+
+    /// The shortest warm-up after which an alert can be firing or resolved.
+    pub fn warm_up_min(&self) -> DurationMs {
+        let delays = self.templates.alerting().delays();
+        DurationMs(delays.for_duration.0.saturating_add(delays.keep_firing_for.0))
+    }
+
+    /// After the warm-up: whether a longer one would give the same outcome.
+    pub fn is_settled(&self) -> bool {
+        self.unsettled_until <= self.range_start
+            && self.slots.iter().all(|slot| slot.unsettled_until <= self.range_start)
+    }
+
+    /// Two elements that are at least this far apart never belong to the same alert.
+    fn resolving_gap(&self) -> DurationMs {
+        let keep_firing_for = self.templates.alerting().delays().keep_firing_for;
+        DurationMs(keep_firing_for.0.saturating_add(2 * self.templates.group.interval.0))
     }
 
     /// The range query for `count` evaluations, of which the first is at `first`.
@@ -160,7 +198,6 @@ impl AlertPreview {
     /// Makes the evaluations of a [query](Preview::query) with its result. Queries must follow each other without gaps.
     pub fn evaluate(&mut self, query: &QueryParams, result: &[RangeSeries]) -> Result<(), PreviewError> {
         self.templates.reserve(result.len() * ITEM_BYTES)?;
-        self.outcome.was_active |= !result.is_empty();
         let mut cursors: Vec<Cursor<'_>> = result.iter().flat_map(Cursor::for_series).collect();
         let step_of = |at: TimestampMs| usize::try_from((at - query.start).0 / query.step.0).expect("in the range");
         // For each step, the cursors whose next point is there.
@@ -202,13 +239,21 @@ impl AlertPreview {
     /// Records an evaluation that fails. Alerts keep their state.
     pub fn fail(&mut self, at: TimestampMs, error: RuleError) {
         self.last_at = TimeNs::from(at);
-        self.outcome.failures += 1;
-        self.outcome.first_failure.get_or_insert((at, error));
+        if at >= self.range_start {
+            self.outcome.failures += 1;
+            self.outcome.first_failure.get_or_insert((at, error));
+            return;
+        }
+        let of_slots = self.slots.iter_mut().map(|slot| &mut slot.unsettled_until);
+        for until in of_slots.chain([&mut self.unsettled_until]).filter(|until| at < **until) {
+            *until = *until + self.templates.group.interval;
+        }
     }
 
     pub fn finish(mut self) -> Result<PreviewOutcome, PreviewError> {
-        for (_, fired_at) in self.slots.iter().filter_map(|slot| slot.firing) {
-            self.outcome.firing_time.0 += (self.last_at.to_ms() - fired_at.to_ms()).0;
+        self.start_episodes_of_warm_up()?;
+        for (_, since) in self.slots.iter().filter_map(|slot| slot.firing) {
+            self.outcome.firing_time.0 += (self.last_at.to_ms() - since).0;
         }
         let annotations = Arc::clone(&self.templates.alerting().annotation_templates);
         for (mut episode, element) in self.episodes.into_iter().rev() {
@@ -230,47 +275,67 @@ impl AlertPreview {
         }
         self.templates.reserve(ITEM_BYTES + labels.as_packed().len())?;
         self.slot_by_labels.insert(labels.clone(), self.slots.len());
-        self.slots.push(Slot { labels, alert: None, seen_at: None, firing: None });
+        let unsettled_until = self.unsettled_until;
+        self.slots.push(Slot { labels, alert: None, seen_at: None, firing: None, fired_by: None, unsettled_until });
         Ok(self.slots.len() - 1)
     }
 
     /// One evaluation, whose elements are the current points of the cursors in `present`.
     fn evaluate_step(&mut self, cursors: &mut [Cursor<'_>], present: &[usize], at: TimeNs) -> Result<(), Exceeded> {
         self.last_at = at;
+        let is_in_range = at.to_ms() >= self.range_start;
+        self.outcome.was_active |= is_in_range && !present.is_empty();
+        if at.to_ms() > self.range_start {
+            // The first evaluation of the range may have failed.
+            self.start_episodes_of_warm_up()?;
+        }
         let slot_of = |cursor: &Cursor<'_>| cursor.slot.expect("it was set for this step");
         if present.iter().any(|index| self.slots[slot_of(&cursors[*index])].seen_at.replace(at) == Some(at)) {
             self.fail(at.to_ms(), RuleError::DuplicateAlerts);
             return Ok(());
         }
         self.change_alerts(present.iter().map(|index| slot_of(&cursors[*index])), at);
+        if at.to_ms() == self.range_start {
+            self.start_episodes_of_warm_up()?;
+        }
         for index in present {
             let cursor = &mut cursors[*index];
-            let slot = &self.slots[slot_of(cursor)];
-            if slot.firing.is_none() && slot.alert.as_ref().is_some_and(|alert| alert.state == AlertState::Firing) {
-                self.start_episode(slot_of(cursor), cursor.element(), at)?;
+            let slot = &mut self.slots[slot_of(cursor)];
+            let is_firing = slot.alert.as_ref().is_some_and(|alert| alert.state == AlertState::Firing);
+            if is_firing && is_in_range && slot.firing.is_none() {
+                self.start_episode(slot_of(cursor), cursor.element())?;
+            } else if is_firing && !is_in_range && slot.fired_by.is_none() {
+                self.templates.reserve(cursor.labels.as_packed().len())?;
+                slot.fired_by = Some(cursor.element());
             }
         }
         let oldest_listed = self.outcome.firings - self.episodes.len();
         self.active.retain(|slot| {
             let slot = &mut self.slots[*slot];
-            if slot.alert.is_none()
-                && let Some((number, fired_at)) = slot.firing.take()
-            {
-                self.outcome.firing_time.0 += (at.to_ms() - fired_at.to_ms()).0;
+            if slot.alert.is_some() {
+                return true;
+            }
+            slot.fired_by = None;
+            if let Some((number, since)) = slot.firing.take() {
+                self.outcome.firing_time.0 += (at.to_ms() - since).0;
                 if let Some(index) = number.checked_sub(oldest_listed) {
                     self.episodes[index].0.resolved_at = Some(at.to_ms());
                 }
             }
-            slot.alert.is_some()
+            false
         });
         Ok(())
     }
 
     fn change_alerts(&mut self, seen: impl Iterator<Item = usize>, at: TimeNs) {
         let delays = self.templates.alerting().delays();
+        let resolving_gap = self.resolving_gap();
         let mut count = 0;
         for index in seen {
             let slot = &mut self.slots[index];
+            if at.to_ms() < slot.unsettled_until {
+                slot.unsettled_until = at.to_ms() + resolving_gap;
+            }
             let alert = slot.alert.get_or_insert_with(|| {
                 self.active.push(index);
                 Alert::new(slot.labels.clone(), BTreeMap::new(), 0.0, at)
@@ -293,16 +358,31 @@ impl AlertPreview {
         }
     }
 
-    fn start_episode(&mut self, slot: usize, element: VectorSample, at: TimeNs) -> Result<(), Exceeded> {
+    /// Starts the episodes of the alerts that have been firing since the warm-up, the oldest first.
+    fn start_episodes_of_warm_up(&mut self) -> Result<(), Exceeded> {
+        let mut earlier = Vec::new();
+        for index in &self.active {
+            let slot = &mut self.slots[*index];
+            if let (Some(element), Some(alert)) = (slot.fired_by.take(), &slot.alert) {
+                earlier.push((alert.fired_at, *index, element));
+            }
+        }
+        earlier.sort_by_key(|(fired_at, ..)| *fired_at);
+        earlier.into_iter().try_for_each(|(_, slot, element)| self.start_episode(slot, element))
+    }
+
+    fn start_episode(&mut self, slot: usize, element: VectorSample) -> Result<(), Exceeded> {
         let slot = &mut self.slots[slot];
-        slot.firing = Some((self.outcome.firings, at));
+        let alert = slot.alert.as_ref().expect("the alert fires");
+        let fired_at = alert.fired_at.expect("the alert fires").to_ms();
+        slot.firing = Some((self.outcome.firings, fired_at.max(self.range_start)));
         self.outcome.firings += 1;
         let episode = Episode {
             labels: slot.labels.clone(),
             annotations: BTreeMap::new(),
             value: element.value,
-            active_at: slot.alert.as_ref().map_or(at, |alert| alert.active_at).to_ms(),
-            fired_at: at.to_ms(),
+            active_at: alert.active_at.to_ms(),
+            fired_at,
             resolved_at: None,
         };
         let listed = (episode, element);
@@ -315,10 +395,11 @@ impl AlertPreview {
     }
 
     fn drop_inactive(&mut self) {
-        self.slots.retain(|slot| slot.alert.is_some());
-        self.active = (0..self.slots.len()).collect();
+        let last_at = self.last_at.to_ms();
+        self.slots.retain(|slot| slot.alert.is_some() || last_at < slot.unsettled_until.min(self.range_start));
+        self.active = (0..self.slots.len()).filter(|index| self.slots[*index].alert.is_some()).collect();
         self.slot_by_labels = self.slots.iter().map(|slot| slot.labels.clone()).zip(0..).collect();
-        let slots: usize = self.slots.iter().map(|slot| ITEM_BYTES + slot.labels.as_packed().len()).sum();
+        let slots: usize = self.slots.iter().map(slot_bytes).sum();
         self.templates.bytes = slots + self.episodes.iter().map(episode_bytes).sum::<usize>();
     }
 }
@@ -408,6 +489,11 @@ impl Templates {
         }
         Ok(texts)
     }
+}
+
+fn slot_bytes(slot: &Slot) -> usize {
+    let of_element = slot.fired_by.as_ref().map_or(0, |element| element.labels.as_packed().len());
+    ITEM_BYTES + slot.labels.as_packed().len() + of_element
 }
 
 fn episode_bytes((episode, element): &(Episode, VectorSample)) -> usize {

@@ -141,6 +141,48 @@ fn a_preview_has_the_episodes_of_the_rule_run_live() {
 }
 
 #[test]
+fn a_settled_preview_has_the_episodes_of_a_longer_one_that_reach_into_its_range() {
+    const COUNT: u64 = 80;
+    let mut random = Random::new(harness::seed("warm-up"));
+    let (mut begun_earlier, mut unsettled) = (0, 0);
+    for _ in 0..300 {
+        let script = random_script(&mut random);
+        let text = random_group(&mut random);
+        let group = definition(&text);
+        let time = |evaluation: u64| FIRST + DurationMs(group.interval.0 * evaluation.cast_signed());
+        let skipped = random.below(20);
+        let start = skipped + 1 + random.below(30);
+        let store = promqltest::load(&script).unwrap();
+        let mut zoomed =
+            AlertPreview::new(Arc::clone(&group), 0, options(usize::MAX)).with_warm_up(time(skipped), time(start));
+        let evaluate = |preview: &mut AlertPreview, from: u64, until: u64| {
+            let query = preview.query(time(from), until - from);
+            let result = store.evaluate(&group.rules[0].expr, query.clone()).unwrap().value;
+            let Value::Matrix(result) = result else { panic!() };
+            preview.evaluate(&query, &result).unwrap();
+        };
+        (skipped..start).for_each(|evaluation| evaluate(&mut zoomed, evaluation, evaluation + 1));
+        if !zoomed.is_settled() {
+            unsettled += 1;
+            continue;
+        }
+        evaluate(&mut zoomed, start, COUNT);
+        let mut outcome = zoomed.finish().unwrap();
+        let mut expected = preview(&group, &script, &[COUNT], options(usize::MAX)).unwrap().episodes;
+        expected.retain(|episode| episode.resolved_at.is_none_or(|at| at > time(start)));
+        assert!(outcome.episodes.is_sorted_by(|a, b| a.fired_at >= b.fired_at), "{text}\n{script}");
+        for episodes in [&mut expected, &mut outcome.episodes] {
+            episodes.sort_by_key(|episode| (episode.fired_at, episode.labels.clone()));
+        }
+        assert_eq!(outcome.episodes, expected, "{skipped} {start} {text}\n{script}");
+        let length = |e: &Episode| (e.resolved_at.unwrap_or(time(COUNT - 1)) - e.fired_at.max(time(start))).0;
+        assert_eq!((outcome.firings, outcome.firing_time.0), (expected.len(), expected.iter().map(length).sum()));
+        begun_earlier += expected.iter().filter(|episode| episode.fired_at < time(start)).count();
+    }
+    assert!(begun_earlier > 10 && unsettled > 10, "{begun_earlier} episodes, {unsettled} unsettled");
+}
+
+#[test]
 fn labels_are_expanded_once_for_a_series_and_annotations_once_for_an_episode() {
     let slow = "{a: '{{ range 500000 }}{{ end }}{{ $labels.a }}'}";
     let run = |labels: &str| {

@@ -33,6 +33,11 @@ const GROUP_BYTES_MAX: usize = 128 << 10;
 const EVALUATIONS_MAX: i64 = 1_100_000;
 /// Maximum number of failed evaluations. Each costs a query of its own.
 const FAILURES_MAX: usize = 1000;
+/// Evaluations of the first warm-up, besides those that `for` and `keep_firing_for` need.
+const WARM_UP_FIRST: i64 = 20;
+/// A warm-up grows up to this number of evaluations: a week at one minute. Bounds the cost of an alert that always fires.
+const WARM_UP_MAX: i64 = 10_080;
+const WARM_UP_GROWTH: i64 = 8;
 const DEFAULT_LIMIT: usize = 1000;
 /// Maximum number of warnings about missing data. Each query can name other missing data.
 const MISSING_MAX: usize = 100;
@@ -152,6 +157,7 @@ fn sources(api: &Api, form: &Form, group: &GroupDefinition) -> Result<Vec<NamedT
 }
 
 /// The first and the last multiple of `interval` from `start` to `end`. So the same past always gives the same episodes.
+/// A range between two evaluations gets the earlier one.
 fn evaluation_times(form: &Form, interval: DurationMs) -> Result<(TimestampMs, TimestampMs), ApiError> {
     // Alerts have times in nanoseconds.
     const MS_MAX: i64 = i64::MAX / 1_000_000;
@@ -163,9 +169,9 @@ fn evaluation_times(form: &Form, interval: DurationMs) -> Result<(TimestampMs, T
     // In the future all series are missing, which would resolve alerts and fire `absent`.
     let now = process::clock::now().0;
     let end = checked("end", params::optional_time(form, "end")?.map_or(now, |end| end.millis().min(now)))?;
-    let first = start + (-start).rem_euclid(interval.0);
     let last = end - end % interval.0;
-    if last < first {
+    let first = last.min(start + (-start).rem_euclid(interval.0));
+    if end < start {
         return Err(ApiError::parameter(
             "end",
             format!("the range has no past evaluation at an interval of {interval}"),
@@ -221,18 +227,12 @@ impl Run<'_> {
     async fn rule(&mut self, index: usize, episodes_max: usize) -> Result<PreviewOutcome, ApiError> {
         let group = Arc::clone(&self.group);
         let rule = &group.rules[index];
-        let options = PreviewOptions {
-            external_url: ExternalUrl::new(&self.api.options.external_url),
-            query_offset: (self.api.options.rule_query_offset)(),
-            episodes_max,
-            memory: self.memory.clone(),
-            interrupt: self.interrupt.0.clone(),
-        };
-        let preview = AlertPreview::new(Arc::clone(&group), index, options);
+        let preview = self.new_preview(index, episodes_max);
         let first_query = query::query_params(self.api, self.form, preview.query(self.first, 1))?;
         let expr = super::blocked::check(self.api, self.form, rule.query.as_bytes(), rule.expr.clone()).await?;
         usage::record(self.api, self.form, expr, &first_query).await?;
-        let preview = self.evaluate_all(rule, preview).await?;
+        let preview = self.warm_up(index, episodes_max, preview).await?;
+        let preview = self.evaluate_all(rule, preview, self.first, self.last).await?;
         let outcome = self.api.compute(move || preview.finish()).await??;
         for metric in rule.metric_names().into_iter().filter(|_| !rule.may_be_empty()) {
             if let Some(warning) = self.check_existence(metric, &first_query).await {
@@ -260,20 +260,74 @@ impl Run<'_> {
         Ok(outcome)
     }
 
+    fn new_preview(&self, index: usize, episodes_max: usize) -> AlertPreview {
+        let options = PreviewOptions {
+            external_url: ExternalUrl::new(&self.api.options.external_url),
+            query_offset: (self.api.options.rule_query_offset)(),
+            episodes_max,
+            memory: self.memory.clone(),
+            interrupt: self.interrupt.0.clone(),
+        };
+        AlertPreview::new(Arc::clone(&self.group), index, options)
+    }
+
+    /// Evaluates ever longer times before the range, until the alerts at its start do not depend on earlier ones. If
+    /// that takes too long or fails, returns the longest warm-up so far, or `preview`, with a warning.
+    async fn warm_up(
+        &mut self,
+        index: usize,
+        episodes_max: usize,
+        mut preview: AlertPreview,
+    ) -> Result<AlertPreview, ApiError> {
+        let group = Arc::clone(&self.group);
+        let rule = &group.rules[index];
+        let interval = group.interval;
+        // The range keeps most of the timeout.
+        let deadline = Instant::now() + self.deadline.saturating_duration_since(Instant::now()) / 4;
+        let count_min = (preview.warm_up_min().0 / interval.0).min(EVALUATIONS_MAX);
+        let mut more = WARM_UP_FIRST;
+        let mut known_since = self.first;
+        while known_since.0 > 0 {
+            let count = (count_min + more).min(self.first.0 / interval.0);
+            let from = self.first - DurationMs(interval.0 * count);
+            let longer = self.new_preview(index, episodes_max).with_warm_up(from, self.first);
+            let evaluated = self.evaluate_all(rule, longer, from, self.first - interval);
+            // Cancel-safe because it only reads.
+            match tokio::time::timeout_at(deadline, evaluated).await {
+                Ok(Ok(longer)) if longer.is_settled() || from.0 == 0 => return Ok(longer),
+                Ok(Ok(longer)) => (preview, known_since) = (longer, from),
+                Ok(Err(error)) if error.error_type != ErrorType::Execution => return Err(error),
+                Ok(Err(_)) | Err(_) => more = WARM_UP_MAX,
+            }
+            if more == WARM_UP_MAX {
+                self.warnings.insert(format!(
+                    "alerts of {} may have begun earlier than shown: the preview looks back to {}",
+                    shortened(&rule.name),
+                    date::format(known_since)
+                ));
+                break;
+            }
+            more = WARM_UP_MAX.min(more * WARM_UP_GROWTH);
+        }
+        Ok(preview)
+    }
+
     /// A query that is too large is repeated with fewer steps. So is one that fails, down to the single evaluations
     /// that a ruler would have failed.
     async fn evaluate_all(
         &mut self,
         rule: &RuleDefinition,
         mut preview: AlertPreview,
+        first: TimestampMs,
+        last: TimestampMs,
     ) -> Result<AlertPreview, ApiError> {
         let interval = self.group.interval;
         let mut count_max = if rule.depends_on_range() { 1 } else { self.api.options.query_limits.steps_max.max(1) };
         let mut count = count_max;
         let mut failures = 0;
-        let mut next = self.first;
-        while next <= self.last {
-            count = count.min(count_max).min(((self.last - next).0 / interval.0).cast_unsigned() + 1);
+        let mut next = first;
+        while next <= last {
+            count = count.min(count_max).min(((last - next).0 / interval.0).cast_unsigned() + 1);
             let query = preview.query(next, count);
             let params = query::query_params(self.api, self.form, query.clone())?;
             let params = QueryParams { text: Arc::clone(&rule.query), ..params };

@@ -51,6 +51,35 @@ async fn a_preview_lists_the_newest_episodes_and_counts_all() {
 }
 
 #[tokio::test]
+async fn every_range_within_an_episode_shows_its_true_start() {
+    let (address, _) = start_with(store(&["m 0x99 1x599 0x99"]), ApiOptions::default()).await;
+    for (range, seconds) in [
+        ("start=0&end=7900", 5700),
+        ("start=1200&end=1400", 100),
+        ("start=6000&end=6060", 60),
+        ("start=6001&end=6009", 0),
+    ] {
+        let response = preview(address, "{alert: A, expr: m > 0, for: 5m}", range).await;
+        let rule = &response["data"]["rules"][0];
+        assert_eq!([&rule["firings"], &rule["firingSeconds"]], [1, seconds], "{range}: {response}");
+        let times = [&rule["episodes"][0]["activeAt"], &rule["episodes"][0]["startsAt"]];
+        assert_eq!(times, ["1970-01-01T00:16:40Z", "1970-01-01T00:21:40Z"], "{range}");
+        assert_eq!(response["warnings"], Value::Null, "{range}");
+    }
+    let after = preview(address, "{alert: A, expr: m > 0, for: 5m}", "start=7000&end=7900").await;
+    assert_eq!(after["data"]["rules"][0]["firings"], 0, "{after}");
+}
+
+#[tokio::test]
+async fn an_alert_that_is_older_than_the_longest_warm_up_fires_with_a_warning() {
+    let (address, _) = start_with(store(&[]), ApiOptions::default()).await;
+    let response = preview(address, "{alert: A, expr: vector(1), for: 5m}", "start=200000&end=200060").await;
+    assert_eq!(response["data"]["rules"][0]["firingSeconds"], 60, "{response}");
+    let warning = "alerts of A may have begun earlier than shown: the preview looks back to 1970-01-02T03:28:20Z";
+    assert_eq!(response["warnings"], json!([warning]));
+}
+
+#[tokio::test]
 async fn thirty_days_at_30_seconds_fit_the_limits_of_a_query() {
     let mut stored = MemoryStore::default();
     // It fires for an hour each day, also across the ends of queries.
@@ -116,7 +145,7 @@ async fn bad_requests_name_their_mistake() {
         (&" ".repeat(128 << 10), "start=0&end=9", "more than 131072 bytes"),
         (good, "end=9", "invalid parameter \"start\""),
         (good, "start=-1&end=9", "between 1970 and 2262"),
-        (good, "start=1&end=9", "the range has no past evaluation at an interval of 10s"),
+        (good, "start=9&end=1", "the range has no past evaluation at an interval of 10s"),
         (good, "start=9000000000&end=9000000090", "the range has no past evaluation"),
         (good, "start=0&end=11000000", "more than 1100000 evaluations"),
         (good, "start=0&end=90", "too many samples"),
