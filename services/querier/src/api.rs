@@ -10,6 +10,7 @@ mod blocked;
 mod cached;
 mod changes;
 mod delivery;
+mod dropped_filter;
 mod episodes;
 mod error;
 mod explain;

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use target_status::ScrapeDetails;
 
 use super::Api;
+use super::dropped_filter::{DroppedFilter, searchable_text};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::params;
@@ -71,7 +72,7 @@ pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
     let mut match_count = None;
     if let Some(page) = page {
         let all = std::mem::take(&mut snapshot.dropped);
-        let (shown, count) = api.compute(move || page.select(all)).await?;
+        let (shown, count) = api.compute(move || page.select(all)).await??;
         snapshot.dropped = shown;
         match_count = Some(count);
     }
@@ -131,6 +132,8 @@ struct DroppedPage {
     limit: usize,
     /// In lower case. A target must have each word in its pool or labels, but none that follows a minus.
     search: String,
+    /// The JSON of a [`DroppedFilter`].
+    filter: Vec<u8>,
 }
 
 impl DroppedPage {
@@ -144,25 +147,26 @@ impl DroppedPage {
         let offset = count("droppedOffset")?;
         let limit = count("droppedLimit")?;
         let search = text(bounded(form, "droppedSearch", SEARCH_BYTES_MAX)?).to_lowercase();
-        let is_wanted = offset.is_some() || limit.is_some() || !search.is_empty();
-        Ok(is_wanted.then(|| DroppedPage { offset: offset.unwrap_or(0), limit: limit.unwrap_or(usize::MAX), search }))
+        let filter = bounded(form, "droppedFilter", SEARCH_BYTES_MAX)?.to_vec();
+        let is_wanted = offset.is_some() || limit.is_some() || !search.is_empty() || !filter.is_empty();
+        let (offset, limit) = (offset.unwrap_or(0), limit.unwrap_or(usize::MAX));
+        Ok(is_wanted.then_some(DroppedPage { offset, limit, search, filter }))
     }
 
     /// Returns the page, and the number of all targets that match.
-    fn select(&self, mut all: Vec<DroppedTarget>) -> (Vec<DroppedTarget>, usize) {
-        if !self.search.is_empty() {
-            all.retain(|target| self.matches(target));
+    fn select(&self, mut all: Vec<DroppedTarget>) -> Result<(Vec<DroppedTarget>, usize), ApiError> {
+        // A tenant has no dropped targets, so it cannot make the server compile regular expressions.
+        if !all.is_empty() {
+            let filter = DroppedFilter::parse(&self.filter);
+            let filter = filter.map_err(|problem| ApiError::parameter("droppedFilter", problem))?;
+            all.retain(|target| filter.matches(target) && (self.search.is_empty() || self.matches(target)));
         }
         let count = all.len();
-        (all.into_iter().skip(self.offset).take(self.limit).collect(), count)
+        Ok((all.into_iter().skip(self.offset).take(self.limit).collect(), count))
     }
 
     fn matches(&self, target: &DroppedTarget) -> bool {
-        let mut text = target.scrape_pool.clone();
-        for label in &target.discovered_labels {
-            text.extend([" ", label.name, "=", label.value]);
-        }
-        let text = text.to_lowercase();
+        let text = searchable_text(target);
         self.search.split_whitespace().all(|word| match word.strip_prefix('-') {
             Some(excluded) if !excluded.is_empty() => !text.contains(excluded),
             _ => text.contains(word),

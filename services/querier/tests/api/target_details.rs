@@ -90,3 +90,23 @@ async fn dropped_targets_come_in_pages() {
         assert_eq!(get(Client::Tenant, &format!("targets?{parameters}")).await["errorType"], "bad_data");
     }
 }
+
+#[tokio::test]
+async fn dropped_targets_are_filtered_by_terms() {
+    let filtered = async |terms: &str| {
+        get(Client::Operator, &format!("targets?state=dropped&droppedFilter={}", harness::percent(terms))).await
+    };
+    for (terms, matches) in [
+        (r#"[["POD","equal","pod-2",false]]"#, 1),
+        (r#"[["pod","prefix","pod-2",false],["","contains","D-21",true]]"#, 10),
+        (r#"[["pod","regex","pod-1|pod-2.",true]]"#, 19),
+        (r#"[["job","equal","x",false],["zone","equal","",false]]"#, 30),
+        (r#"[["zone","prefix","",false]]"#, 0),
+    ] {
+        assert_eq!(filtered(terms).await["data"]["droppedMatches"], matches, "{terms}");
+    }
+    let too_many = format!("[{}]", [r#"["a","equal","",false]"#; 17].join(","));
+    for terms in ["pod", r#"[["a","like","",false]]"#, r#"[["a","regex","(",false]]"#, &too_many] {
+        assert_eq!(filtered(terms).await["errorType"], "bad_data", "{terms}");
+    }
+}
