@@ -118,10 +118,10 @@ ui:
 check-ui:
 	@tools/build/ui-setup.sh || { [ $$? -eq 3 ] && exit 0; exit 1; }; ui/check.sh
 
-# The page in Debian's Chromium before the binary. A minute or two.
+# The page in Debian's Chromium before the binary.
 test-ui: setup
 	@tools/build/ui-setup.sh --browser || { [ $$? -eq 3 ] && exit 0; exit 1; }; \
-		{ [ -n "$$CI" ] || $(BUILD) --bin narthex; } && cd ui && npm test --silent
+		{ [ -n "$$CI" ] || $(BUILD) --bin narthex; } && tools/peers.sh alertmanager >/dev/null && cd ui && npm test --silent
 
 ##@ Test in depth
 

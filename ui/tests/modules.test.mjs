@@ -12,14 +12,14 @@ const { narrowByLabel } = await loadModule('src/promql/narrow.ts');
 const { parseComparison } = await loadModule('src/promql/syntax.ts');
 const { readQueryState, writeQueryState } = await loadModule('src/query/panel-address.ts');
 const { formatDuration, parseDuration } = await loadModule('src/format/duration.ts');
-const { formatValue } = await loadModule('src/format/number.ts');
+const { formatTicks, formatValue } = await loadModule('src/format/number.ts');
 const { formatReadable } = await loadModule('src/format/unit.ts');
 const { mendExpression } = await loadModule('src/promql/mends.ts');
 const { mergeWarnings } = await loadModule('src/api/warnings.ts');
 const { chooseTenants, parseTenants, refusalOf, tenantHeaderOf } = await loadModule('src/tenants/tenant-choice.ts');
 const { pointsAsCsv, tableAsCsv } = await loadModule('src/query/copies.ts');
 const { tableOfInstant, tableOfRange } = await loadModule('src/query/answer/series-table.ts');
-const { textFilter } = await loadModule('src/components/text-filter.ts');
+const { labelFilter, textFilter } = await loadModule('src/components/text-filter.ts');
 const { linesForQuery } = await loadModule('src/status/blocking-lines.ts');
 const { findLines } = await loadModule('src/status/configuration-search.ts');
 
@@ -118,12 +118,19 @@ test('the address of the Query page says everything, and old links are understoo
   const panels = [
     { ...state.panels[0], compareWith: '1d', showsExemplars: true, showsLimit: false, stepSeconds: 30 },
     { ...state.panels[0], joined: ['b', ''], yAxis: 'log', asLines: true, filter: 'job=a' },
-    { ...state.panels[0], yAxis: 'zero' },
+    {
+      ...state.panels[0],
+      yAxis: 'zero',
+      sort: { by: 'label:a', descending: true },
+      selected: ['x', 'y'],
+      hidesOthers: true,
+    },
     { ...state.panels[0], expression: 'a{b="c&d"}', view: 'table', showsExplanation: true },
   ];
   const written = writeQueryState({ ...state, panels, refreshSeconds: 15 });
   assert.deepEqual(readQueryState(written.split('?')[1]), { ...state, panels, refreshSeconds: 15 });
-  assert.equal(writeQueryState(readQueryState('')), 'query');
+  const empty = readQueryState('g0.range_input=6h');
+  assert.deepEqual(readQueryState(writeQueryState(empty).split('?')[1]).range, empty.range);
 });
 
 test('the name of a metric gives the unit of its readable value', () => {
@@ -154,10 +161,10 @@ test('a fault that two responses report for different times is shown once', () =
 });
 
 test('no cell of a copied table is a formula', () => {
-  const csvOf = (text, value) => tableAsCsv(tableOfInstant([{ metric: { a: text }, value: [0, value] }]));
+  const csvOf = (text, value) => tableAsCsv(tableOfInstant([{ metric: { a: text }, value: [0, value] }]), [0]);
   const check = (text, value, expected) => assert.equal(csvOf(text, value), `a,value\n${expected}`);
   check('=1+1', '-2.5', "'=1+1,-2.5");
-  check(' @SUM(A1)', '-Inf', "' @SUM(A1),'-Inf");
+  check(' @SUM(A1)', '-Inf', "' @SUM(A1),-Inf");
   check('a;=1\t+2\n-3', '1', `"a;'=1\t'+2\n'-3",1`);
   check('a-b', '1', 'a-b,1');
 });
@@ -167,11 +174,11 @@ test('the points of a graph are saved without gaps, and no cell is a formula', (
   const values = Float64Array.of(-0.1, NaN, 1e300, Infinity);
   const data = { metrics, values, start: 100, stepSeconds: 0.5, steps: 2, warnings: [], infos: [] };
   assert.equal(
-    pointsAsCsv(tableOfRange(data), data).join(''),
+    pointsAsCsv(tableOfRange(data), [0, 1]).join(''),
     `'=a,label_value,time,value
 '@x,"b,""c""",1970-01-01T00:01:40.000Z,-0.1
 '@x,,1970-01-01T00:01:40.000Z,1e+300
-'@x,,1970-01-01T00:01:40.500Z,'+Inf
+'@x,,1970-01-01T00:01:40.500Z,+Inf
 `,
   );
 });
@@ -196,11 +203,60 @@ test('values have four digits and a unit prefix', () => {
   check(NaN, 'NaN');
 });
 
-test('a filter wants every word and excludes those after a minus', () => {
-  const matches = textFilter('Node -zone-b');
-  assert.equal(matches('job=node zone=zone-a'), true);
-  assert.equal(matches('job=node zone=zone-b'), false);
-  assert.equal(matches('job=shop'), false);
+test('the ticks of an axis differ', () => {
+  assert.deepEqual(formatTicks([0, 0.5, 1]), ['0', '0.5', '1']);
+  assert.deepEqual(formatTicks([1234567000, 1234567250]), ['1.234567 G', '1.23456725 G']);
+  assert.deepEqual(formatTicks([0.9999, 0.99995, 1]), ['0.9999', '0.99995', '1']);
+  assert.deepEqual(formatTicks([-1.0001e-7, -1e-7]), ['−1.0001e−7', '−1e−7']);
+});
+
+test('the headings of a CSV differ', () => {
+  const table = tableOfInstant([{ metric: { value: 'a', label_value: 'b' }, value: [0, '+Inf'] }]);
+  assert.equal(tableAsCsv(table, [0]), 'label_label_value,label_value,value\na,b,+Inf');
+});
+
+test('a filter takes words and matchers as people type them', () => {
+  const labels = { job: 'node-shard', zone: 'zone-a', 'a.b': 'say "hi",\n{x} \\' };
+  const matches = (filter) => textFilter(filter)(['--web.listen', 'up{env="prod"} == 0'], labels);
+  const matching = [
+    '',
+    ' ',
+    '-',
+    'Node -zone-b',
+    '--web.listen',
+    '"== 0"',
+    'job=node',
+    'job = "node-shard"',
+    "JOB='NODE-shard'",
+    'job="no',
+    '{job=~"node.*", zone!="b"}',
+    'job=~(?i)NODE-\\w+',
+    'job!~"node"',
+    '-job="node"',
+    'team=""',
+    'team!=a',
+    'env="prod"',
+    'env=prod',
+    'up{env="prod"}',
+    labelFilter(labels),
+  ];
+  const others = [
+    'shop',
+    '-zone-a',
+    '--storage',
+    'job="node"',
+    'job=shard',
+    'job!=node',
+    '-job=node',
+    'job=~"node"',
+    'job=~"("',
+    'team=',
+    'team!=""',
+    'ob=node',
+    'env="pro"',
+    '"0 =="',
+  ];
+  assert.deepEqual([...matching, ...others].filter(matches), matching);
 });
 
 test('a search in the configuration shows the lines that a hit belongs to', () => {

@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { ODD_TEXTS } from './lab/exporter.mjs';
 import { loadModule } from './lab/load-module.mjs';
 import { findBinary, Narthex } from './lab/narthex.mjs';
-import { describePage, isWiderThanScreen, PHONE, queryPath, see, seeGraph, until } from './lab/page-test.mjs';
+import { copy, describePage, isWiderThanScreen, PHONE, queryPath, see, seeGraph, until } from './lab/page-test.mjs';
 import { remoteWrite } from './lab/remote-write.mjs';
 
 const RULES = `
@@ -117,13 +117,6 @@ async function query(api, expression, time) {
   const response = await (await fetch(`${api}/api/v1/query`, { method: 'POST', body })).json();
   assert.equal(response.status, 'success', `${expression}: ${response.error}`);
   return response.data.result;
-}
-
-async function copy(page, name) {
-  await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
-  await page.getByRole('button', { name }).click();
-  await see(page, 'Copied');
-  return page.evaluate(() => navigator.clipboard.readText());
 }
 
 check('the link of an alert names its rule, and lists the offenders first, marked', async (page, { url }) => {
@@ -357,7 +350,11 @@ check('a range that is selected in a graph leads to what has changed in it', asy
   await see(page, /pool_connections rose/);
   await page.getByLabel('Selector').fill('{instance=');
   await page.keyboard.press('Enter');
-  await see(page, 'Cannot load list of changes.');
+  await see(page, 'This needs a series selector');
+  assert.equal(await page.getByText('invalid parameter').count(), 0);
+  await page.getByLabel('Selector').fill('{instance="nowhere"}');
+  await page.keyboard.press('Enter');
+  await see(page, 'No series matches this selector');
 });
 
 check('each alert says whether an Alertmanager has taken it', async (page, { api, url }) => {

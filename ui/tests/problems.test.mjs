@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { startExporter } from './lab/exporter.mjs';
 import { Narthex } from './lab/narthex.mjs';
-import { describePage, see, until } from './lab/page-test.mjs';
+import { describePage, hasResult, see, until } from './lab/page-test.mjs';
 import { clusterWithLostIngester, rules } from './lab/stub-server.mjs';
 
 let exporter;
@@ -29,11 +29,6 @@ const check = describePage(start, async (narthex) => {
 async function reload({ api, folder }, text) {
   writeFileSync(join(folder, 'prometheus.yml'), configuration(text));
   await fetch(`${api}/-/reload`, { method: 'POST' });
-}
-
-async function hasResult({ api }, expression) {
-  const response = await fetch(`${api}/api/v1/query?query=${encodeURIComponent(expression)}`);
-  return (await response.json()).data.result.length > 0;
 }
 
 check('counts the series of a metric that has ended', async (page, narthex) => {

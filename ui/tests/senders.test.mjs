@@ -79,6 +79,9 @@ for (const screen of [DESKTOP, PHONE]) {
     await page.evaluate(() => scrollTo(0, document.body.scrollHeight));
     await see(page, '10.4.19.135');
     assert.ok((await rows(page, 'Connections').count()) < 200);
+    await page.getByRole('link', { name: /^Senders 3/ }).waitFor();
+    await page.getByRole('searchbox').fill('rejected');
+    await see(page, '1 of 5,000');
     await page.getByRole('searchbox').fill('{cluster="shop-0"}');
     await see(page, '0 of 5,000');
     assert.equal(await rows(page, 'Sites').getByText('Silent').count(), 1);
@@ -97,6 +100,7 @@ for (const screen of [DESKTOP, PHONE]) {
 check('a kept alert says why, and the badge of Targets leaves out the targets of sites', async (page, { url }) => {
   await page.goto(`${url}alerts`);
   assert.equal(await page.locator('a[href=targets] .badge').textContent(), '1 down');
+  await page.getByRole('link', { name: 'Senders 3 overdue' }).waitFor();
   await page.getByText('checkoutSlow3', { exact: true }).click();
   await rows(page, 'Alerts').getByText('Held', { exact: true }).click();
   await see(page, HELD);

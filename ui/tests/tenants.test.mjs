@@ -171,9 +171,9 @@ check('says why the tenant of a link is refused', async (page, { trusting: { url
   await enterToken(page, TOKENS.a);
   await see(page, 'apples');
   await open('team-b');
-  await see(page, 'X-Scope-OrgID names another tenant than that of the token');
+  await see(page, 'The token of this tab cannot read the tenant team-b.');
   await open('사과');
-  await see(page, 'X-Scope-OrgID is malformed');
+  await see(page, 'This link has an invalid tenant name: 사과.');
   assert.deepEqual(refused, ['/api/v1/status/tenants', '/api/v1/status/tenants']);
 });
 

@@ -1,49 +1,54 @@
-import type { Labels } from '../api/types';
+import { queryLink } from '../app/address';
 import { AlertChangesLinks } from '../changes/changes-link';
-import { LinkedText } from '../components/external-link';
+import { ExternalLink, LinkedText } from '../components/external-link';
 import { LabelList } from '../components/label-list';
 import { useNarrowScreen } from '../components/narrow-screen';
 import { Note } from '../components/note';
 import { Rows, type Column } from '../components/rows';
 import { State } from '../components/state';
-import { formatValue } from '../format/number';
+import { labelFilter } from '../components/text-filter';
+import { formatExact, formatValue, parseValue } from '../format/number';
 import { formatClock, formatDateTime } from '../format/time';
 import { DeliveryDetails, DeliveryState } from './delivery';
-import type { Alert } from './rules-response';
+import { sortAlerts } from './rule-order';
+import { sharedLabelNames, type Alert, type AlertingRule } from './rules-response';
 
-interface AlertRowsProps {
-  alerts: Alert[];
-  /** Those of the rule, which all its alerts have. */
-  hiddenLabels?: Labels;
-}
-
-export function AlertRows({ alerts, hiddenLabels = {} }: AlertRowsProps) {
+export function AlertRows({ rule }: { rule: AlertingRule }) {
+  const alerts = sortAlerts(rule.alerts);
   const isNarrow = useNarrowScreen();
   const labels: Column<Alert> = {
     id: 'labels',
     head: 'labels',
     width: 'minmax(100px, 4fr)',
-    cell: (alert) => <LabelList labels={alert.labels} hide={['alertname', ...Object.keys(hiddenLabels)]} />,
+    cell: (alert) => <LabelList labels={alert.labels} hide={sharedLabelNames(rule.labels)} />,
   };
   const delivery = alerts.some((alert) => alert.delivery) ? [DELIVERY] : [];
   return (
     <Rows
       name="Alerts"
+      parameter="open_alert"
       rows={alerts}
       columns={isNarrow ? [STATE_AND_DELIVERY, labels, VALUE] : [STATE, ...delivery, labels, SUMMARY, VALUE, SINCE]}
       keyOf={(alert) => JSON.stringify(alert.labels)}
       initialCount={20}
       unit="alerts"
-      detail={(alert) => <AlertDetails alert={alert} />}
+      detail={(alert) => <AlertDetails alert={alert} graph={graphLink(rule, alert)} />}
     />
   );
 }
 
-export function AlertDetails({ alert }: { alert: Omit<Alert, 'state'> }) {
+/** The rule's graph, with only the series of the alert. The series lacks the labels that the rule adds. */
+function graphLink({ query, labels: ofRule = {} }: AlertingRule, { labels }: Alert): string {
+  const own = Object.entries(labels).filter(([name]) => name !== 'alertname' && !Object.hasOwn(ofRule, name));
+  return queryLink(query, { range_input: '3h', filter: labelFilter(Object.fromEntries(own)) });
+}
+
+export function AlertDetails({ alert, graph }: { alert: Omit<Alert, 'state'>; graph?: string }) {
+  const runbook = alert.annotations.runbook_url;
   const texts = {
     ...alert.labels,
     ...alert.annotations,
-    value: alert.value,
+    value: formatExact(parseValue(alert.value)),
     since: formatDateTime(Date.parse(alert.activeAt)),
   };
   return (
@@ -54,6 +59,18 @@ export function AlertDetails({ alert }: { alert: Omit<Alert, 'state'> }) {
         </Note>
       )}
       <DeliveryDetails delivery={alert.delivery} />
+      {graph && (
+        <p>
+          <a class="chip" href={graph}>
+            Graph of this alert
+          </a>
+          {runbook && (
+            <ExternalLink class="chip" url={runbook}>
+              Runbook
+            </ExternalLink>
+          )}
+        </p>
+      )}
       <AlertChangesLinks labels={alert.labels} activeMs={Date.parse(alert.activeAt)} />
       <dl class="pairs">
         {Object.entries(texts).map(([name, text]) => (
@@ -114,7 +131,7 @@ const VALUE: Column<Alert> = {
   head: 'value',
   width: '70px',
   alignRight: true,
-  cell: ({ value }) => formatValue(Number(value)),
+  cell: ({ value }) => formatValue(parseValue(value)),
 };
 
 const SINCE: Column<Alert> = {

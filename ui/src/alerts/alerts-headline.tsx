@@ -2,7 +2,15 @@ import { Headline } from '../components/headline';
 import { formatElapsed } from '../format/duration';
 import { formatCount } from '../format/number';
 import { formatDateTime } from '../format/time';
-import { activeSinceMs, alertsOf, isBroken, isFiring, readsNothing, type Rule } from './rules-response';
+import {
+  activeSinceMs,
+  countAlerts,
+  isBroken,
+  isUnevaluated,
+  readsNothing,
+  withAlerts,
+  type Rule,
+} from './rules-response';
 
 interface AlertsHeadlineProps {
   rules: Rule[];
@@ -12,10 +20,11 @@ interface AlertsHeadlineProps {
 
 /** How many alerts are firing, and the rules that could not fire. */
 export function AlertsHeadline({ rules, mayBeBlind, onShow }: AlertsHeadlineProps) {
-  const firing = rules.filter(isFiring);
+  const firing = withAlerts(rules, ({ state }) => state === 'firing');
   const brokenCount = rules.filter(isBroken).length;
   const emptyCount = rules.filter(readsNothing).length;
-  const alertCount = firing.flatMap(alertsOf).filter(({ state }) => state === 'firing').length;
+  const alertCount = countAlerts(firing, 'firing');
+  const unevaluatedCount = rules.filter(isUnevaluated).length;
   const oldestMs = Math.min(...firing.map(activeSinceMs));
   const more = (
     <>
@@ -48,8 +57,14 @@ export function AlertsHeadline({ rules, mayBeBlind, onShow }: AlertsHeadlineProp
     );
   }
   return (
-    <Headline tone={brokenCount ? 'warn' : 'ok'} more={brokenCount + emptyCount > 0 && more}>
-      No alert is firing. {formatCount(rules.length, 'rule is', 'rules are')} evaluated.
+    <Headline
+      tone={brokenCount ? 'warn' : unevaluatedCount ? 'wait' : 'ok'}
+      more={brokenCount + emptyCount > 0 && more}
+    >
+      No alert is firing.{' '}
+      {unevaluatedCount
+        ? `${formatCount(unevaluatedCount, 'rule has', 'rules have')} not run yet.`
+        : `${formatCount(rules.length, 'rule is', 'rules are')} evaluated.`}
     </Headline>
   );
 }

@@ -1,6 +1,7 @@
 import { useMemo } from 'preact/hooks';
 import { address, link, pageOf, replaceAddress, useSearch } from '../app/address';
 import { useApi } from '../api/use-api';
+import { useBadgeCount } from '../app/badge-counts';
 import { Choice } from '../components/choice';
 import { Failure } from '../components/failure';
 import { FilterField } from '../components/filter-field';
@@ -11,34 +12,37 @@ import { useMayBeBlind } from '../problems/problems';
 import { session } from '../tenants/session';
 import { AlertsHeadline } from './alerts-headline';
 import { GroupRows } from './group-rows';
-import { matchingRules, sortByState, sortByUrgency } from './rule-order';
+import { matchingRules } from './rule-filter';
+import { sortByState, sortByUrgency } from './rule-order';
 import { RuleRows } from './rule-rows';
 import {
   alertsOf,
+  countAlerts,
   isBroken,
   isFiring,
   isPending,
   listRules,
   readsNothing,
+  withAlerts,
   type Rule,
   type RuleGroup,
 } from './rules-response';
 
 export type View = 'firing' | 'pending' | 'broken' | 'empty' | 'rules';
 
-const REFRESH_MS = 10e3;
-
 /** What is firing, and since when. */
 export function AlertsPage() {
   const search = useSearch();
   const filter = search.get('search') ?? '';
-  const { response, error } = useApi<{ groups: RuleGroup[] }>('rules', { everyMs: REFRESH_MS });
+  const { response, error } = useApi<{ groups: RuleGroup[] }>('rules');
   const alertmanagers = useAlertmanagers();
   const groups = response?.data.groups;
   const rules = useMemo(() => listRules(groups ?? []), [groups]);
   const matching = useMemo(() => matchingRules(rules, filter), [rules, filter]);
   const mayBeBlind = useMayBeBlind(response?.warnings);
-  if (error?.kind === 'missing') return <Headline tone="none">This server does not evaluate rules.</Headline>;
+  useBadgeCount('alerts', groups && countAlerts(rules, 'firing'));
+  if (!groups && error?.kind === 'missing')
+    return <Headline tone="none">This server does not evaluate rules.</Headline>;
   if (!groups) return error ? <Failure error={error} subject="rules" /> : <div class="blank" />;
 
   const view = readView(search, rules);
@@ -56,9 +60,12 @@ export function AlertsPage() {
       </Headline>
     );
   }
-  const firing = rules.filter(isFiring);
-  const broken = rules.filter(isBroken);
-  const failedCount = firing.flatMap(alertsOf).filter(({ delivery }) => delivery?.state === 'failed').length;
+  const firingCount = countAlerts(matching, 'firing');
+  const broken = matching.filter(isBroken);
+  const failedCount = rules
+    .filter(isFiring)
+    .flatMap(alertsOf)
+    .filter(({ delivery }) => delivery?.state === 'failed').length;
   return (
     <>
       <AlertsHeadline rules={rules} mayBeBlind={mayBeBlind} onShow={(next) => writeAddress(next, '')} />
@@ -71,18 +78,18 @@ export function AlertsPage() {
           name="Show"
           value={view}
           options={[
-            { id: 'firing', label: 'Firing', count: firing.length, tone: firing.length ? 'bad' : undefined },
-            { id: 'pending', label: 'Pending', count: rules.filter(isPending).length },
+            { id: 'firing', label: 'Firing', count: firingCount, tone: firingCount ? 'bad' : undefined },
+            { id: 'pending', label: 'Pending', count: countAlerts(matching, 'pending') },
             { id: 'broken', label: 'Broken', count: broken.length, tone: broken.length ? 'warn' : undefined },
-            { id: 'empty', label: 'No series', count: rules.filter(readsNothing).length },
-            { id: 'rules', label: 'All rules', count: rules.length },
+            { id: 'empty', label: 'No series', count: matching.filter(readsNothing).length },
+            { id: 'rules', label: 'All rules', count: matching.length },
           ]}
           onChange={show}
         />
         <FilterField
           name="Filter by name, label or expression"
           value={filter}
-          onChange={(next) => writeAddress(next && !filter ? 'rules' : view, next)}
+          onChange={(next) => writeAddress(view, next)}
         />
       </div>
       {view === 'rules' && !filter ? (
@@ -119,14 +126,20 @@ const NOTHING: Record<View, string> = {
 
 function Matches({ view, rules, filter }: { view: View; rules: Rule[]; filter: string }) {
   const shown = {
-    firing: () => sortByUrgency(rules.filter(isFiring)),
-    pending: () => sortByUrgency(rules.filter(isPending)),
+    firing: () => sortByUrgency(withAlerts(rules, ({ state }) => state === 'firing')),
+    pending: () => sortByUrgency(withAlerts(rules, ({ state }) => state === 'pending')),
     broken: () => rules.filter(isBroken),
     empty: () => sortByState(rules.filter(readsNothing)),
     rules: () => sortByState(rules),
   }[view]();
   if (shown.length) return <RuleRows rules={shown} showsGroup />;
-  return <Note tone="none">{filter ? `No rule here matches “${filter}”.` : NOTHING[view]}</Note>;
+  return (
+    <Note tone="none">
+      {filter
+        ? `No ${view === 'firing' || view === 'pending' ? `${view} alert` : 'rule here'} matches “${filter}”.`
+        : NOTHING[view]}
+    </Note>
+  );
 }
 
 interface AlertmanagersResponse {
@@ -135,6 +148,6 @@ interface AlertmanagersResponse {
 
 /** Above the alerts if nobody gets them, else below. */
 function useAlertmanagers(): string[] | undefined {
-  const { response } = useApi<AlertmanagersResponse>('alertmanagers', { everyMs: 60e3 });
+  const { response } = useApi<AlertmanagersResponse>('alertmanagers');
   return response?.data.activeAlertmanagers.map(({ url }) => url.replace(/^https?:\/\/([^/]+).*$/, '$1'));
 }

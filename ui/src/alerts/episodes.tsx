@@ -9,7 +9,7 @@ import { Rows, type Column } from '../components/rows';
 import { formatElapsed } from '../format/duration';
 import { formatDateTime } from '../format/time';
 import { AlertDetails } from './alert-rows';
-import type { AlertingRule, Rule } from './rules-response';
+import { sharedLabelNames, type AlertingRule, type Rule } from './rules-response';
 
 export interface Episode {
   labels: Labels;
@@ -31,7 +31,7 @@ export function episodeParameters({ name, labels = {}, group }: Rule): Params {
 
 /** Each time that an alert of the rule has fired in the last week. */
 export function Episodes({ rule }: { rule: Rule & AlertingRule }) {
-  const { response, error } = useApi<Episode[]>('episodes', { params: episodeParameters(rule) });
+  const { response, error } = useApi<Episode[]>('episodes', { params: episodeParameters(rule), kind: 'costly' });
   if (!response) return error ? <Failure error={error} subject="history of the alert" /> : <p class="hint">Reading…</p>;
   if (!response.data.length) return <p class="hint">It has not fired in the last week.</p>;
   return <EpisodeRows episodes={response.data} endMs={Date.now()} pendingMs={rule.duration * 1000} initialCount={20} />;
@@ -61,7 +61,7 @@ export function EpisodeRows({ episodes, hiddenLabels = {}, endMs, pendingMs = 0,
     id: 'labels',
     head: 'labels',
     width: 'minmax(60px, 1fr)',
-    cell: (episode) => <LabelList labels={episode.labels} hide={['alertname', ...Object.keys(hiddenLabels)]} />,
+    cell: (episode) => <LabelList labels={episode.labels} hide={sharedLabelNames(hiddenLabels)} />,
   };
   return (
     <Rows

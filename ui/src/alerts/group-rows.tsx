@@ -4,7 +4,16 @@ import { State } from '../components/state';
 import { formatDuration, formatElapsed } from '../format/duration';
 import { formatInteger } from '../format/number';
 import { RuleRows } from './rule-rows';
-import { isBroken, isFiring, isPending, listRules, readsNothing, type RuleGroup } from './rules-response';
+import {
+  countAlerts,
+  isBroken,
+  isFiring,
+  isPending,
+  isUnevaluated,
+  listRules,
+  readsNothing,
+  type RuleGroup,
+} from './rules-response';
 
 /** All rules, by group; groups with a problem first. */
 export function GroupRows({ groups }: { groups: RuleGroup[] }) {
@@ -14,6 +23,7 @@ export function GroupRows({ groups }: { groups: RuleGroup[] }) {
   return (
     <Rows
       name="Rule groups"
+      parameter="open_group"
       rows={groups.toSorted((a, b) => rank(a) - rank(b))}
       columns={isNarrow ? [STATE, NAME, RULES] : [STATE, NAME, RULES, FILE, INTERVAL, DURATION]}
       keyOf={({ file, name }) => `${file} ${name}`}
@@ -30,11 +40,12 @@ const STATE: Column<RuleGroup> = {
   width: '100px',
   cell: ({ rules }) => {
     const broken = rules.filter(isBroken).length;
-    const firing = rules.filter(isFiring).length;
+    const firing = countAlerts(rules, 'firing');
     if (broken) return <State tone="warn">{broken} broken</State>;
     if (firing) return <State tone="bad">{firing} firing</State>;
-    const pending = rules.filter(isPending).length;
+    const pending = countAlerts(rules, 'pending');
     if (pending) return <State tone="wait">{pending} pending</State>;
+    if (rules.some(isUnevaluated)) return <State tone="none">Not run yet</State>;
     const empty = rules.filter(readsNothing).length;
     return empty ? <State tone="none">{empty} empty</State> : <State tone="ok">Ok</State>;
   },

@@ -8,7 +8,7 @@ import { draftParameters, NEW_ALERT } from '../query/alert/alert-draft';
 import { AlertRows } from './alert-rows';
 import { Episodes } from './episodes';
 import { RuleReasons } from './rule-reasons';
-import { isBroken, type Rule } from './rules-response';
+import { isBroken, isTemplate, isUnevaluated, type Rule } from './rules-response';
 
 export function RuleDetails({ rule }: { rule: Rule }) {
   const { query, lastError } = rule;
@@ -24,9 +24,7 @@ export function RuleDetails({ rule }: { rule: Rule }) {
       <pre class="rule-expression">{query}</pre>
       <Links rule={rule} showsEpisodes={showsEpisodes} onEpisodes={() => setShowsEpisodes(!showsEpisodes)} />
       {showsEpisodes && rule.type === 'alerting' && <Episodes rule={rule} />}
-      {rule.type === 'alerting' && rule.alerts.length > 0 && (
-        <AlertRows alerts={rule.alerts} hiddenLabels={rule.labels} />
-      )}
+      {rule.type === 'alerting' && rule.alerts.length > 0 && <AlertRows rule={rule} />}
       <p class="quiet">{describeEvaluation(rule)}</p>
     </>
   );
@@ -94,10 +92,11 @@ function previewLink(rule: Rule): string {
   return queryLink(rule.query, { range_input: range, ...draftParameters({ ...draft, intervalMs }) });
 }
 
-/** The address that an alert names; that of the rule may hold a template. */
-function runbookOf(rule: Rule & { type: 'alerting' }): string | undefined {
-  const url = rule.alerts[0]?.annotations.runbook_url ?? rule.annotations.runbook_url;
-  return url?.includes('{{') ? undefined : url;
+/** Undefined if it differs between the alerts, which then have their own buttons. */
+function runbookOf({ alerts, annotations }: Rule & { type: 'alerting' }): string | undefined {
+  const all = alerts.length ? alerts.map((alert) => alert.annotations) : [annotations];
+  const [url, ...others] = new Set(all.map(({ runbook_url }) => runbook_url));
+  return url && !others.length && !isTemplate(url) ? url : undefined;
 }
 
 function describeEvaluation(rule: Rule): string {
@@ -107,10 +106,9 @@ function describeEvaluation(rule: Rule): string {
     sentences.push(rule.duration ? `Fires after ${formatDuration(rule.duration * 1000)}.` : 'Fires immediately.');
     if (rule.keepFiringFor) sentences.push(`Keeps firing for ${formatDuration(rule.keepFiringFor * 1000)}.`);
   }
-  const last =
-    rule.health === 'unknown'
-      ? ''
-      : `, last at ${formatClock(Date.parse(lastEvaluation))} in ${formatElapsed(evaluationTime * 1000)}`;
+  const last = isUnevaluated(rule)
+    ? ''
+    : `, last at ${formatClock(Date.parse(lastEvaluation))} in ${formatElapsed(evaluationTime * 1000)}`;
   sentences.push(
     `Evaluated every ${formatDuration(group.interval * 1000)}${last}${group.ruler ? ` by ${group.ruler}` : ''}.`,
   );

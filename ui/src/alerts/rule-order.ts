@@ -1,4 +1,3 @@
-import { searchableLabels, textFilter } from '../components/text-filter';
 import {
   activeSinceMs,
   alertsOf,
@@ -6,29 +5,37 @@ import {
   isBroken,
   isFiring,
   isPending,
+  isTemplate,
   readsNothing,
+  type Alert,
   type Rule,
 } from './rules-response';
-
-/** Searches names, labels, expressions, groups, files and errors, and the labels and annotations of alerts. */
-export function matchingRules(rules: Rule[], filter: string): Rule[] {
-  if (!filter) return rules;
-  const matches = textFilter(filter);
-  return rules.filter((rule) => {
-    const { name, query, group, lastError = '', labels = {} } = rule;
-    const alerts = alertsOf(rule).flatMap((alert) => [
-      searchableLabels(alert.labels),
-      ...Object.values(alert.annotations),
-    ]);
-    return matches([name, query, group.name, group.file, lastError, searchableLabels(labels), ...alerts].join(' '));
-  });
-}
 
 const URGENCY: Record<string, number> = { page: 0, critical: 0, error: 1, warning: 2, info: 3 };
 const URGENCY_OF_OTHERS = 2;
 
-function urgencyOf({ labels }: Rule): number {
-  return URGENCY[labels?.severity ?? ''] ?? URGENCY_OF_OTHERS;
+function urgencyOfSeverity(severity = ''): number {
+  return Object.hasOwn(URGENCY, severity) ? URGENCY[severity] : URGENCY_OF_OTHERS;
+}
+
+/** Those of its alerts, the most urgent first. Without alerts, that of the rule, unless it is a template. */
+export function severitiesOf(rule: Rule): string[] {
+  const alerts = alertsOf(rule);
+  const all = alerts.length ? alerts.map(({ labels }) => labels.severity) : [rule.labels?.severity ?? ''];
+  return [...new Set(all)]
+    .filter((severity) => severity && !isTemplate(severity))
+    .sort((a, b) => urgencyOfSeverity(a) - urgencyOfSeverity(b));
+}
+
+function urgencyOf(rule: Rule): number {
+  return urgencyOfSeverity(severitiesOf(rule)[0]);
+}
+
+/** Firing ones first, each kind by severity. */
+export function sortAlerts(alerts: Alert[]): Alert[] {
+  const rank = ({ state }: Alert) => Number(state !== 'firing');
+  const urgency = ({ labels }: Alert) => urgencyOfSeverity(labels.severity);
+  return alerts.toSorted((a, b) => rank(a) - rank(b) || urgency(a) - urgency(b));
 }
 
 /** By severity, then the newest first. */

@@ -5,15 +5,19 @@ import { formatElapsed } from '../format/duration';
 import { formatInteger } from '../format/number';
 import { formatDateTime } from '../format/time';
 import { RuleDetails } from './rule-details';
+import { severitiesOf, sortAlerts } from './rule-order';
 import {
   activeSinceMs,
   alertsOf,
+  countAlerts,
   emptySelectorsOf,
   faultOf,
   hasLostSeries,
   isBroken,
   isFiring,
+  isHeld,
   isPending,
+  isUnevaluated,
   keyOfRule,
   readsNothing,
   type Alert,
@@ -33,6 +37,7 @@ export function RuleRows({ rules, showsGroup = false }: RuleRowsProps) {
   return (
     <Rows
       name="Rules"
+      parameter="open_rule"
       rows={rules}
       columns={columns}
       keyOf={keyOfRule}
@@ -45,10 +50,13 @@ export function RuleRows({ rules, showsGroup = false }: RuleRowsProps) {
 
 function RuleState({ rule }: { rule: Rule }) {
   if (isBroken(rule)) return <State tone="warn">Broken</State>;
-  if (isFiring(rule)) return <State tone="bad">Firing</State>;
+  if (isFiring(rule)) {
+    const areAllHeld = alertsOf(rule).filter(isHeld).length === countAlerts([rule], 'firing');
+    return <State tone="bad">{areAllHeld ? 'Held' : 'Firing'}</State>;
+  }
   if (isPending(rule)) return <State tone="wait">Pending</State>;
   if (readsNothing(rule)) return <State tone={hasLostSeries(rule) ? 'warn' : 'none'}>No series</State>;
-  if (rule.health === 'unknown') return <State tone="none">Not run yet</State>;
+  if (isUnevaluated(rule)) return <State tone="none">Not run yet</State>;
   return <State tone="ok">{rule.type === 'recording' ? 'Recording' : 'Inactive'}</State>;
 }
 
@@ -57,7 +65,7 @@ const ALERTS_NAMED = 3;
 /** The error, what an alert says of itself, or for what several alerts fire; else the expression. */
 function summaryOf(rule: Rule): string {
   if (isBroken(rule)) return rule.lastError ?? '';
-  const alerts = alertsOf(rule);
+  const alerts = sortAlerts(alertsOf(rule));
   const fault = faultOf(rule);
   if (!alerts.length && fault) return fault.text;
   const [empty] = emptySelectorsOf(rule);
@@ -65,10 +73,19 @@ function summaryOf(rule: Rule): string {
   if (!alerts.length) return rule.query;
   if (alerts.length === 1) {
     const { summary, description } = alerts[0].annotations;
-    return summary ?? description ?? rule.query;
+    return alerts[0].heldBecause ?? summary ?? description ?? rule.query;
   }
   const names = alerts.slice(0, ALERTS_NAMED).map((alert) => differenceOf(alert, alerts));
-  return `${formatInteger(alerts.length)} alerts: ${names.join(', ')}${alerts.length > ALERTS_NAMED ? ' …' : ''}`;
+  return `${describeCounts(rule)}: ${names.join(', ')}${alerts.length > ALERTS_NAMED ? ' …' : ''}`;
+}
+
+/** `3 alerts`, or `2 firing (1 held), 1 pending`. */
+function describeCounts(rule: Rule): string {
+  const [firing, pending] = [countAlerts([rule], 'firing'), countAlerts([rule], 'pending')];
+  const heldCount = alertsOf(rule).filter(isHeld).length;
+  const held = heldCount ? ` (${formatInteger(heldCount)} held)` : '';
+  if (!firing || !pending) return `${formatInteger(firing + pending)} alerts${held}`;
+  return `${formatInteger(firing)} firing${held}, ${formatInteger(pending)} pending`;
 }
 
 /** The values of the labels in which the alerts of a rule differ. */
@@ -113,8 +130,8 @@ const NAME_AND_SUMMARY: Column<Rule> = {
 const SEVERITY: Column<Rule> = {
   id: 'severity',
   head: 'severity',
-  width: '80px',
-  cell: ({ labels }) => <bdi>{labels?.severity ?? '–'}</bdi>,
+  width: '120px',
+  cell: (rule) => <bdi>{severitiesOf(rule).join(', ') || '–'}</bdi>,
 };
 
 const GROUP: Column<Rule> = {

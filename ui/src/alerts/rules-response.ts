@@ -119,3 +119,34 @@ export function isPending(rule: AlertingRule | RecordingRule): boolean {
 export function activeSinceMs(rule: AlertingRule | RecordingRule): number {
   return Math.min(Infinity, ...alertsOf(rule).map(({ activeAt }) => Date.parse(activeAt)));
 }
+
+export function countAlerts(rules: (AlertingRule | RecordingRule)[], state: Alert['state']): number {
+  return rules.flatMap(alertsOf).filter((alert) => alert.state === state).length;
+}
+
+/** Before its first evaluation. */
+export function isUnevaluated(rule: AlertingRule | RecordingRule): boolean {
+  return rule.health === 'unknown' || (rule.type === 'alerting' && rule.state === 'unknown');
+}
+
+export function isHeld({ state, heldBecause }: Alert): boolean {
+  return state === 'firing' && Boolean(heldBecause);
+}
+
+export function isTemplate(text: string): boolean {
+  return text.includes('{{');
+}
+
+/** The labels that say nothing about one alert, because all alerts of a rule with `labels` have the same value. */
+export function sharedLabelNames(labels: Labels = {}): string[] {
+  return ['alertname', ...Object.keys(labels).filter((name) => !isTemplate(labels[name]))];
+}
+
+/** The rules that have such alerts, with only these. */
+export function withAlerts(rules: Rule[], keeps: (alert: Alert, rule: Rule) => boolean): Rule[] {
+  return rules.flatMap((rule) => {
+    const alerts = alertsOf(rule).filter((alert) => keeps(alert, rule));
+    if (rule.type !== 'alerting' || !alerts.length) return [];
+    return { ...rule, alerts, state: alerts.some(({ state }) => state === 'firing') ? 'firing' : 'pending' };
+  });
+}

@@ -1,4 +1,5 @@
-// Names and help texts of all metrics, for completion and the list of metrics. Fetched once in a while.
+// Names and help texts of all metrics, for completion.
+import { costlyPauseMs } from './poll';
 import { request } from './request';
 
 export interface MetricMetadata {
@@ -9,24 +10,26 @@ export interface MetricMetadata {
 
 export type MetadataByMetric = Record<string, MetricMetadata[]>;
 
-const MAX_AGE_MS = 5 * 60e3;
+/** Spares the server a request for each letter. */
+const CACHED_MS_MIN = 2e3;
 
 function cached<T>(load: () => Promise<T>): () => Promise<T> {
-  let value: Promise<T> | undefined;
-  let loadedMs = 0;
+  let value: Promise<T>;
+  let expiresMs = 0;
   return () => {
-    if (value && Date.now() - loadedMs < MAX_AGE_MS) return value;
-    loadedMs = Date.now();
-    const loading = load();
-    value = loading;
-    loading.catch(() => (value = undefined));
-    return loading;
+    const beganMs = Date.now();
+    if (beganMs < expiresMs) return value;
+    expiresMs = Infinity;
+    value = load();
+    value.then(
+      () => (expiresMs = Date.now() + costlyPauseMs(Date.now() - beganMs, CACHED_MS_MIN)),
+      () => (expiresMs = 0),
+    );
+    return value;
   };
 }
 
-export const loadMetricList = cached(() => request<string[]>('label/__name__/values'));
-
-export const loadMetricNames = async () => (await loadMetricList()).data;
+export const loadMetricNames = cached(async () => (await request<string[]>('label/__name__/values')).data);
 
 export const loadMetadata = cached(async () => (await request<MetadataByMetric>('metadata')).data);
 

@@ -13,15 +13,24 @@ export class ApiError extends Error {
     super(message);
   }
 
-  /** The page asks again by itself until the server answers. */
+  /** The server as a whole is away. */
   get passes(): boolean {
     return this.kind === 'unreachable' || this.kind === 'starting';
+  }
+
+  /** The same request may succeed later. */
+  get isTransient(): boolean {
+    return this.passes || this.kind === 'failed';
   }
 
   /** The server refuses the credentials, the tenant or the request. Asking again does not help. */
   get isFinal(): boolean {
     return this.kind === 'denied' || this.status === 400;
   }
+}
+
+export function noResponse(): ApiError {
+  return new ApiError('unreachable', 'Narthex is not responding.');
 }
 
 export interface ApiResponse<T> {
@@ -66,14 +75,17 @@ export async function request<T>(
   return { ...(await readEnvelope<T>(response)), durationMs: performance.now() - began };
 }
 
-/** `fetch`, with a lost connection as an `ApiError`. An aborted request still throws what `fetch` throws. */
-export async function send(address: string, options: RequestInit): Promise<Response> {
-  try {
-    return await fetch(address, options);
-  } catch (error) {
-    if (options.signal?.aborted) throw error;
-    throw new ApiError('unreachable', 'Narthex is not responding.');
-  }
+/** Of a request without a signal. Whoever passes a signal also ends the request. */
+const TIMEOUT_MS = 30e3;
+
+/** `fetch`, with a lost connection as an `ApiError`. */
+export function send(address: string, options: RequestInit): Promise<Response> {
+  return fetch(address, { ...options, signal: options.signal ?? AbortSignal.timeout(TIMEOUT_MS) }).catch(rethrowAsLost);
+}
+
+/** An aborted request still throws what `fetch` throws. */
+function rethrowAsLost(error: Error): never {
+  throw error.name === 'AbortError' ? error : noResponse();
 }
 
 interface Envelope<T> {
@@ -86,7 +98,7 @@ interface Envelope<T> {
 }
 
 export async function readEnvelope<T>(response: Response): Promise<Omit<ApiResponse<T>, 'durationMs'>> {
-  const text = await response.text();
+  const text = await response.text().catch(rethrowAsLost);
   const envelope = parseEnvelope<T>(text);
   if (envelope?.status === 'success') {
     return { data: envelope.data, warnings: envelope.warnings ?? [], infos: envelope.infos ?? [] };
@@ -105,10 +117,13 @@ function parseEnvelope<T>(text: string): Envelope<T> | undefined {
 function failureOf(status: number, envelope: Envelope<unknown> | undefined, text: string): ApiError {
   const message = envelope?.error ?? text.trim().slice(0, 400);
   if (status === 503 && !envelope) return new ApiError('starting', 'Narthex is starting.', status);
-  if (status === 502 || status === 504) return new ApiError('unreachable', 'Narthex is not responding.', status);
+  if (status === 502 || status === 504) return new ApiError('unreachable', noResponse().message, status);
   if (status === 404) return new ApiError('missing', message, status);
   if (envelope?.errorType === 'timeout') return new ApiError('timeout', message, status);
   if (envelope?.error && (status === 401 || status === 403)) return new ApiError('denied', message, status);
-  const kind = status === 400 || status === 422 ? 'rejected' : 'failed';
-  return new ApiError(kind, message || `The server responded with status ${status}.`, status);
+  if (status === 200) return new ApiError('failed', 'The response is incomplete, or not from Narthex.', status);
+  // 499: somebody has cancelled the query.
+  const kind = [400, 413, 422, 499].includes(status) ? 'rejected' : 'failed';
+  const isText = message && !message.startsWith('<');
+  return new ApiError(kind, isText ? message : `The server responded with status ${status}.`, status);
 }

@@ -1,53 +1,47 @@
 import { useEffect, useState } from 'preact/hooks';
-import { checkServerHealth } from '../app/server-health';
-import { ApiError, request, type ApiResponse, type Params } from './request';
+import { checkServerHealth, serverReturns } from '../app/server-health';
+import { reportFreshness } from './freshness';
+import { poll, type PollOptions, type PollState } from './poll';
+import { request, type ApiResponse, type Params } from './request';
 import { showWarnings } from './warnings';
 
-const RETRY_MS = 2000;
-
-export interface Loaded<T> {
-  /** The last response; it stays while a newer request fails, unless the server refuses it. */
-  response?: ApiResponse<T>;
-  receivedMs?: number;
-  /** Why the last request failed. */
-  error?: ApiError;
+export interface Load<T> extends PollState<T> {
+  /** The result for the previous key, until the first request for this one ends. */
+  previous?: T;
 }
 
-interface Options {
-  params?: Params;
-  /** Asks again after this time, while the page is seen. */
-  everyMs?: number;
-}
-
-export function useApi<T>(path: string, { params, everyMs }: Options = {}): Loaded<T> {
-  const [loaded, setLoaded] = useState<Loaded<T>>({});
-  const key = JSON.stringify(params);
+/** Polls `load`, and starts anew when `key` changes. A result is returned only for its own key. */
+export function useLoad<T>(key: unknown, load: (signal: AbortSignal) => Promise<T>, options?: PollOptions): Load<T> {
+  const id = JSON.stringify([key, options]);
+  const [state, setState] = useState<Load<T> & { id?: string }>({});
   useEffect(() => {
-    const abort = new AbortController();
-    let timer = 0;
-    const askLater = (ms: number) => {
-      timer = window.setTimeout(() => (document.hidden ? askLater(1000) : ask()), ms);
+    const source = Symbol();
+    const onState = (next: PollState<T>) => {
+      const isPending = !next.receivedMs && !next.error;
+      setState((old) => ({ ...next, id, previous: isPending ? (old.value ?? old.previous) : undefined }));
+      if (options?.kind !== 'once') reportFreshness(source, next);
+      if (next.error?.passes) checkServerHealth();
     };
-    const ask = async () => {
-      try {
-        const response = await request<T>(path, params, abort.signal);
-        setLoaded({ response, receivedMs: Date.now() });
-        showWarnings(abort.signal, path, response.warnings);
-        if (everyMs) askLater(everyMs);
-      } catch (error) {
-        if (abort.signal.aborted) return;
-        if (!(error instanceof ApiError)) throw error;
-        if (error.isFinal) return setLoaded({ error });
-        setLoaded((old) => ({ ...old, error }));
-        if (error.passes) checkServerHealth();
-        if (error.passes || everyMs) askLater(Math.max(everyMs ?? 0, RETRY_MS));
-      }
-    };
-    ask();
+    const poller = poll(load, onState, options);
+    const unsubscribe = serverReturns.subscribe(poller.retry);
     return () => {
-      abort.abort();
-      clearTimeout(timer);
+      unsubscribe();
+      poller.stop();
+      reportFreshness(source, undefined);
     };
-  }, [path, key, everyMs]);
-  return loaded;
+  }, [id]);
+  return state.id === id ? state : { previous: state.value ?? state.previous };
+}
+
+export type Loaded<T> = Load<ApiResponse<T>> & { response?: ApiResponse<T> };
+
+/** `useLoad` for one request, whose warnings the frame shows. */
+export function useApi<T>(path: string, { params, ...options }: PollOptions & { params?: Params } = {}): Loaded<T> {
+  const load = async (signal: AbortSignal) => {
+    const response = await request<T>(path, params, signal);
+    showWarnings(signal, path, response.warnings);
+    return response;
+  };
+  const loaded = useLoad([path, params], load, options);
+  return { ...loaded, response: loaded.value };
 }

@@ -61,9 +61,22 @@ export function pageOf(address: string): string {
   return address.split('?')[0];
 }
 
+/** All after the first `?`. An expression may contain further ones. */
+export function searchOf(address: string): string {
+  return address.slice(pageOf(address).length + 1);
+}
+
+/** Changes one parameter of the address, or removes it, without an entry in the history. */
+export function setParameter(name: string, value: string | undefined): void {
+  const search = new URLSearchParams(searchOf(address.value));
+  if (value) search.set(name, value);
+  else search.delete(name);
+  replaceAddress(pageOf(address.value) + (search.size ? `?${search}` : ''));
+}
+
 /** The parameters of the address. */
 export function useSearch(): URLSearchParams {
-  return new URLSearchParams(useObservable(address).split('?')[1] ?? '');
+  return new URLSearchParams(searchOf(useObservable(address)));
 }
 
 /** `page` with the parameters that are not empty. */

@@ -1,9 +1,10 @@
 import type { ComponentType } from 'preact';
 import { useCallback, useEffect, useState } from 'preact/hooks';
+import { freshness } from '../api/freshness';
 import { apiWarnings } from '../api/warnings';
 import { Failure } from '../components/failure';
 import { Note } from '../components/note';
-import { formatPercent } from '../format/number';
+import { IsStale } from '../components/state';
 import { ProblemBanner } from '../problems/problem-banner';
 import { problems, watchProblems } from '../problems/problems';
 import { session, sessionError, watchSession, type Session } from '../tenants/session';
@@ -12,11 +13,13 @@ import { TenantBar } from '../tenants/tenant-bar';
 import { TenantGate } from '../tenants/tenant-gate';
 import { address, namesOtherTenants, navigate, pageOf } from './address';
 import { areaOf, AREAS, type AreaId } from './areas';
+import { badgeCounts, watchBadgeCounts } from './badge-counts';
+import { StaleBanner } from './data-age';
 import { KeyboardHelp, useShortcuts } from './keyboard';
 import { Navigation } from './navigation';
-import { useObservable } from './observable';
+import { useObservable, useSelected } from './observable';
 import { inUtc } from './preferences';
-import { serverHealth, watchServerHealth, type ServerHealth } from './server-health';
+import { serverHealth, watchServerHealth } from './server-health';
 
 /** The title that the server wrote into the page. */
 const siteTitle = document.title;
@@ -37,11 +40,17 @@ function Frame({ pages, session }: { pages: Pages; session: Session }) {
   const toggleHelp = useCallback(() => setShowsHelp((shown) => !shown), []);
   const health = useObservable(serverHealth);
   const problemList = useObservable(problems);
+  const counts = useObservable(badgeCounts);
+  const isStale = useSelected(freshness, ({ stale }) => stale !== undefined) || health.state !== 'ready';
   const page = pageOf(useObservable(address));
   // Every time on the page is rendered again.
   useObservable(inUtc);
   useShortcuts(toggleHelp);
   useEffect(() => void watchServerHealth(session), []);
+  useEffect(
+    () => (health.answersQueries && !session.refusal ? watchBadgeCounts(session) : undefined),
+    [health.answersQueries],
+  );
   useEffect(() => void (session.isOperator && watchProblems()), []);
   useEffect(() => {
     document.addEventListener('click', followLink);
@@ -54,13 +63,13 @@ function Frame({ pages, session }: { pages: Pages; session: Session }) {
   const area = health.answersQueries || isOnEveryNode ? named : areaOf('cluster')!;
   const Page = pages[area.id];
   useEffect(() => {
-    const firing = health.alertsFiring ? `(${health.alertsFiring}) ` : '';
+    const firing = counts.alerts ? `(${counts.alerts}) ` : '';
     const tenants = session.chosen.length ? ` · ${session.chosen.join(', ')}` : '';
     document.title = `${firing}${area.title}${tenants} · ${siteTitle}`;
-  }, [area.title, health.alertsFiring]);
+  }, [area.title, counts.alerts]);
 
   return (
-    <>
+    <IsStale.Provider value={isStale}>
       <a class="skip" href="#main">
         Skip to the page
       </a>
@@ -72,7 +81,7 @@ function Frame({ pages, session }: { pages: Pages; session: Session }) {
         onHelp={toggleHelp}
       />
       {session.hasTenants && <TenantBar session={session} />}
-      <ServerBanner health={health} />
+      <StaleBanner health={health} />
       <main id="main">
         {area !== named && page !== '' && (
           <Note>This node has no page {named.title}. Open the same address at a querier.</Note>
@@ -87,7 +96,7 @@ function Frame({ pages, session }: { pages: Pages; session: Session }) {
         </TenantGate>
       </main>
       {showsHelp && <KeyboardHelp onClose={() => setShowsHelp(false)} />}
-    </>
+    </IsStale.Provider>
   );
 }
 
@@ -100,19 +109,6 @@ function ApiWarnings() {
         </Note>
       ))}
     </>
-  );
-}
-
-function ServerBanner({ health }: { health: ServerHealth }) {
-  if (health.state === 'ready') return null;
-  const replayed = health.replayed === undefined ? '' : `: ${formatPercent(health.replayed)} of its log is read`;
-  return (
-    <div class="banner">
-      <Note tone="wait">
-        {health.state === 'starting' ? `Narthex is starting${replayed}.` : 'Narthex is not responding.'} This page
-        updates as soon as it does.
-      </Note>
-    </div>
   );
 }
 

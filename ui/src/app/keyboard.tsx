@@ -44,7 +44,7 @@ const SHORTCUTS: [keys: string[], meaning: string][] = [
   [['[', ']'], 'Half a range back, forward'],
   [['−', '+'], 'Shorter, longer range'],
   [['↑', '↓', 'Enter', 'Space'], 'In a table: move, open a row, select a series'],
-  [['g', 'q t a c s i'], 'Query, Targets, Alerts, Cluster, Series, Status'],
+  [['g', AREAS.map(({ shortcut }) => shortcut).join(' ')], AREAS.map(({ title }) => title).join(', ')],
   [['?'], 'This list'],
 ];
 

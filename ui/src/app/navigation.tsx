@@ -3,18 +3,26 @@ import type { Tone } from '../components/state';
 import { seriousOf, TONES, type Problem } from '../problems/problems';
 import { link } from './address';
 import { AREAS, type AreaId } from './areas';
+import { badgeCounts } from './badge-counts';
+import { DataAge } from './data-age';
+import { useObservable } from './observable';
 import type { ServerHealth } from './server-health';
 
 interface Badge {
-  count: number;
+  count?: number | '?';
   tone: Tone;
   text: string;
 }
 
-function badgesOf(health: ServerHealth, problems: Problem[] = []): Partial<Record<AreaId, Badge>> {
+function badgesOf(
+  health: ServerHealth,
+  counts: typeof badgeCounts.value,
+  problems: Problem[] = [],
+): Partial<Record<AreaId, Badge>> {
   const badges: Partial<Record<AreaId, Badge>> = {
-    targets: { count: health.targetsDown, tone: 'bad', text: 'down' },
-    alerts: { count: health.alertsFiring, tone: 'bad', text: 'firing' },
+    targets: { count: counts.targets, tone: 'bad', text: 'down' },
+    senders: { count: counts.senders, tone: 'bad', text: 'overdue' },
+    alerts: { count: counts.alerts, tone: 'bad', text: 'firing' },
   };
   const serious = seriousOf(problems);
   const notices = problems.length - serious.length;
@@ -36,7 +44,7 @@ interface NavigationProps {
 
 /** At the top; on phones at the bottom, within reach of a thumb. */
 export function Navigation({ current, health, problems, isOperator, onHelp }: NavigationProps) {
-  const badges = badgesOf(health, problems);
+  const badges = badgesOf(health, useObservable(badgeCounts), problems);
   const areas = AREAS.filter(({ onEveryNode, scope }) =>
     isOperator ? onEveryNode || health.answersQueries : scope !== 'operators' && health.answersQueries,
   );
@@ -57,6 +65,7 @@ export function Navigation({ current, health, problems, isOperator, onHelp }: Na
         </a>
       ))}
       <span class="space" />
+      <DataAge />
       <button class="plain help" aria-label="Keyboard shortcuts" title="Keyboard shortcuts (?)" onClick={onHelp}>
         ?
       </button>
@@ -67,7 +76,7 @@ export function Navigation({ current, health, problems, isOperator, onHelp }: Na
 function BadgeMark({ badge }: { badge?: Badge }) {
   if (!badge?.count) return null;
   return (
-    <b class={`badge ${badge.tone}`}>
+    <b class={`badge ${badge.count === '?' ? 'none' : badge.tone}`}>
       {badge.count}
       <span class="word"> {badge.text}</span>
     </b>

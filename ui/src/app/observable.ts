@@ -16,6 +16,11 @@ export class Observable<T> {
     for (const listener of [...this.listeners]) listener(value);
   }
 
+  /** For plain data: an equal value renders nothing. */
+  setIfChanged(value: T): void {
+    if (JSON.stringify(value) !== JSON.stringify(this.current)) this.set(value);
+  }
+
   /** Returns what ends the subscription. */
   subscribe(listener: (value: T) => void): () => void {
     this.listeners.add(listener);
@@ -24,11 +29,16 @@ export class Observable<T> {
 }
 
 export function useObservable<T>(observable: Observable<T>): T {
-  const [value, setValue] = useState(observable.value);
+  return useSelected(observable, (value) => value);
+}
+
+/** Renders again only when the selected part changes. `select` must not depend on the rendering. */
+export function useSelected<T, Part>(observable: Observable<T>, select: (value: T) => Part): Part {
+  const [part, setPart] = useState(select(observable.value));
   useEffect(() => {
     // It may have changed between the first rendering and this effect.
-    setValue(observable.value);
-    return observable.subscribe(setValue);
+    setPart(select(observable.value));
+    return observable.subscribe((value) => setPart(select(value)));
   }, [observable]);
-  return value;
+  return part;
 }

@@ -1,7 +1,7 @@
 // Links to "What changed?".
 import type { Labels } from '../api/types';
 import { link } from '../app/address';
-import { quote, seriesSelector } from '../format/labels';
+import { quote, regexOf, seriesSelector } from '../format/labels';
 import { rangeParameters } from '../query/panel-address';
 import type { TimeRange } from '../query/time-range';
 
@@ -30,7 +30,7 @@ export function selectorOfSeries(series: Labels[]): string {
   if (shared) return scopeSelector(series[0], shared.name);
   if (!scopes.length) return '{__name__=~".+"}';
   const [{ name, values }] = scopes;
-  return `{${name}=~${quote(values.map((value) => value.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')).join('|'))}}`;
+  return `{${name}=~${quote(values.map(regexOf).join('|'))}}`;
 }
 
 /** The cause precedes the alert, whose expression usually looks a few minutes back. */

@@ -1,4 +1,5 @@
 import { useMemo, useState } from 'preact/hooks';
+import type { ApiError } from '../api/request';
 import type { Labels, Sample } from '../api/types';
 import { useApi } from '../api/use-api';
 import { navigate, useSearch, withOwnTenants } from '../app/address';
@@ -9,7 +10,7 @@ import { labelName, quote } from '../format/labels';
 import { formatCount, formatInteger } from '../format/number';
 import { formatClock } from '../format/time';
 import { newPanel, readRange, writeQueryState } from '../query/panel-address';
-import { readableWarning } from '../query/problem';
+import { parseSyntaxError, readableWarning, SyntaxProblem } from '../query/problem';
 import { TimeBar } from '../query/time-bar';
 import { describeLength, endOf } from '../query/time-range';
 import { changesLink } from './changes-link';
@@ -79,7 +80,11 @@ interface ChangesProps {
 
 function Changes(props: ChangesProps) {
   const { selector, start, end } = props;
-  const { response, error } = useApi<Change[]>('changes', { params: { 'match[]': selector, start, end } });
+  const { response, error } = useApi<Change[]>('changes', {
+    params: { 'match[]': selector, start, end },
+    kind: 'once',
+  });
+  if (error?.message.startsWith(INVALID_SELECTOR)) return <InvalidSelector selector={selector} error={error} />;
   if (!response) return error ? <Failure error={error} subject="list of changes" /> : <p class="hint">Reading…</p>;
   const { data: changes, warnings } = response;
   const baseline = describeLength(BASELINE_LENGTHS * (end - start) * 1000);
@@ -90,17 +95,46 @@ function Changes(props: ChangesProps) {
           {readableWarning(warning)}
         </Note>
       ))}
-      <p class="hint" role="status">
-        {changes.length
-          ? `The shaded range is compared with the ${baseline} before it. The most unusual metric comes first.`
-          : `No unusual change was found, compared with the ${baseline} before this range.`}
-      </p>
+      {changes.length ? (
+        <p class="hint" role="status">
+          The shaded range is compared with the {baseline} before it. The most unusual metric comes first.
+        </p>
+      ) : (
+        <NoChange {...props} baseline={baseline} />
+      )}
       <ol class="changes">
         {changes.map((change) => (
           <ChangeRow key={change.metric} change={change} {...props} />
         ))}
       </ol>
     </>
+  );
+}
+
+const INVALID_SELECTOR = 'invalid parameter "match[]": ';
+
+function InvalidSelector({ selector, error }: { selector: string; error: ApiError }) {
+  const found = parseSyntaxError(error, selector);
+  return (
+    <Note tone="bad">
+      <p>
+        This needs a series selector, such as <code>{'{job="node"}'}</code>.
+      </p>
+      {found ? <SyntaxProblem found={found} expression={selector} /> : error.message.slice(INVALID_SELECTOR.length)}
+    </Note>
+  );
+}
+
+/** No change is good news only if there were series to compare. */
+function NoChange({ selector, start, end, baseline }: ChangesProps & { baseline: string }) {
+  const params = { 'match[]': selector, start: start - BASELINE_LENGTHS * (end - start), end, limit: 1 };
+  const { response, error } = useApi<Labels[]>('series', { params, kind: 'once' });
+  if (!response) return error ? <Failure error={error} subject="series" /> : <p class="hint">Reading…</p>;
+  if (!response.data.length) return <Note tone="warn">No series matches this selector in this time.</Note>;
+  return (
+    <p class="hint" role="status">
+      No unusual change was found, compared with the {baseline} before this range.
+    </p>
   );
 }
 

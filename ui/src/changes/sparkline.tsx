@@ -1,4 +1,5 @@
 import type { Sample } from '../api/types';
+import { parseValue } from '../format/number';
 
 const WIDTH = 180;
 const HEIGHT = 44;
@@ -15,7 +16,7 @@ interface SparklineProps {
 /** A small graph without axes. The sentence beside it has the numbers. */
 export function Sparkline({ values, from, start, end }: SparklineProps) {
   const points = values
-    .map(([time, text]) => ({ time, value: Number(text) }))
+    .map(([time, text]) => ({ time, value: parseValue(text) }))
     .filter(({ value }) => Number.isFinite(value));
   const low = Math.min(...points.map(({ value }) => value));
   const high = Math.max(...points.map(({ value }) => value));

@@ -1,4 +1,3 @@
-import { useEffect, useState } from 'preact/hooks';
 import { useApi } from '../api/use-api';
 import { useObservable } from '../app/observable';
 import { Failure } from '../components/failure';
@@ -24,21 +23,23 @@ import { SingleProcess } from './single-process';
 import { asStale, withoutUnconfirmed } from './unconfirmed';
 
 const REFRESH_MS = 5e3;
-/** A request to a frozen node hangs without an error. */
-const STALE_MS = 3 * REFRESH_MS;
 
 /** The health summary, the root causes of problems, then nodes and groups. */
 export function ClusterPage() {
-  const { response, receivedMs = 0, error } = useApi<ClusterStatus>('status/cluster', { everyMs: REFRESH_MS });
-  useRenderEvery(REFRESH_MS);
+  const {
+    response,
+    receivedMs = 0,
+    error,
+    isOverdue,
+  } = useApi<ClusterStatus>('status/cluster', { everyMs: REFRESH_MS });
   const list = useObservable(problems);
-  if (response?.data.mode === 'single' || error?.kind === 'missing') {
+  if (response?.data.mode === 'single' || (!response && error?.kind === 'missing')) {
     return <SingleProcess problems={list} status={response?.data} />;
   }
   if (!response) return error ? <Failure error={error} subject="cluster status" /> : <div class="blank" />;
 
   const silentMs = Date.now() - receivedMs;
-  const isStale = !!error || silentMs > STALE_MS;
+  const isStale = !!error || isOverdue;
   const status = withoutUnconfirmed(isStale ? asStale(response.data, silentMs) : response.data);
   const members = readMembers(status);
   const { overview, raftMembers, ageSeconds, replacements = [], nodes = [], machines = [] } = status;
@@ -93,13 +94,4 @@ export function ClusterPage() {
       </p>
     </>
   );
-}
-
-/** A hidden tab sends no requests, so it must not conclude that the node is silent. */
-function useRenderEvery(ms: number): void {
-  const [, setNow] = useState(0);
-  useEffect(() => {
-    const timer = setInterval(() => document.hidden || setNow(Date.now()), ms);
-    return () => clearInterval(timer);
-  }, [ms]);
 }

@@ -1,6 +1,7 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 
 const DELAY_MS = 80;
+const SYNTAX = 'word  -word  "a phrase"  label=prefix  label="value"  label!="value"  label=~"regex"';
 
 interface FilterFieldProps {
   name: string;
@@ -19,9 +20,13 @@ export function FilterField({ name, value, onChange }: FilterFieldProps) {
     passedOn.current = at < 0 ? [] : passedOn.current.slice(at + 1);
     if (at < 0) setText(value);
   }, [value]);
+  // The view may change while a text waits.
+  const latest = useRef(onChange);
+  latest.current = onChange;
+  useEffect(() => () => clearTimeout(timer.current), []);
   const passOn = (next: string) => {
     passedOn.current.push(next);
-    onChange(next);
+    latest.current(next);
   };
   const type = (next: string) => {
     setText(next);
@@ -35,6 +40,7 @@ export function FilterField({ name, value, onChange }: FilterFieldProps) {
       data-shortcut="/"
       placeholder={name}
       aria-label={name}
+      title={SYNTAX}
       value={text}
       onInput={(event) => type(event.currentTarget.value)}
     />

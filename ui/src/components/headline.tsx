@@ -1,6 +1,6 @@
 import type { ComponentChildren } from 'preact';
 import { Icon } from './icon';
-import type { Tone } from './state';
+import { useShownTone, type Tone } from './state';
 
 interface HeadlineProps {
   tone?: Tone;
@@ -10,7 +10,8 @@ interface HeadlineProps {
 }
 
 /** The first line of a page is its answer. */
-export function Headline({ tone, children, more }: HeadlineProps) {
+export function Headline({ tone: given, children, more }: HeadlineProps) {
+  const tone = useShownTone(given);
   return (
     <header class="headline">
       {tone && (

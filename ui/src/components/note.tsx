@@ -1,12 +1,16 @@
 import type { ComponentChildren } from 'preact';
 import { Icon } from './icon';
-import type { Tone } from './state';
+import { useNarrowScreen } from './narrow-screen';
+import { useShownTone, type Tone } from './state';
 
-export function Note({ tone = 'none', children }: { tone?: Tone; children: ComponentChildren }) {
+export function Note({ tone: given = 'none', children }: { tone?: Tone; children: ComponentChildren }) {
+  const tone = useShownTone(given);
+  // On a phone, a long text scrolls within its note.
+  const tabIndex = useNarrowScreen() ? 0 : undefined;
   return (
     <div class={`note ${tone}`} role={tone === 'bad' ? 'alert' : 'status'}>
       <Icon name={tone} />
-      <div>{children}</div>
+      <div tabIndex={tabIndex}>{children}</div>
     </div>
   );
 }

@@ -1,6 +1,7 @@
 import type { ComponentChildren } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { formatInteger } from '../format/number';
+import { useOpenRow } from './open-row';
 import { rowTop, useVisibleRows, type RowLayout } from './visible-rows';
 
 export interface Column<T> {
@@ -26,6 +27,8 @@ interface RowsProps<T> {
   keyOf: (row: T) => string;
   /** What opens below a row. */
   detail?: (row: T) => ComponentChildren;
+  /** The parameter of the address that keeps the open row. */
+  parameter?: string;
   /** What a click on a row does in place of opening it. */
   onActivate?: (row: T) => void;
   /** The space bar on a row. */
@@ -65,24 +68,31 @@ export function Rows<T>(props: RowsProps<T>) {
   const id = useId();
   const body = useRef<HTMLDivElement>(null);
   const [showsAll, setShowsAll] = useState(false);
-  const [openKey, setOpenKey] = useState<string>();
+  const [openIndex, open] = useOpenRow(props.rows, keyOf, props.parameter);
   const [active, setActive] = useState(-1);
   const [detailHeight, setDetailHeight] = useState(0);
 
-  const isWhole = showsAll || props.rows.length <= initialCount + SPARE_ROWS;
+  const isWhole = showsAll || openIndex >= initialCount || props.rows.length <= initialCount + SPARE_ROWS;
   const rows = isWhole ? props.rows : props.rows.slice(0, initialCount);
   const layout: RowLayout = {
     rowCount: rows.length,
     rowHeight: touch.matches ? ROW_HEIGHT_TOUCH : ROW_HEIGHT,
-    openIndex: openKey === undefined ? -1 : rows.findIndex((row) => keyOf(row) === openKey),
+    openIndex,
     detailHeight,
   };
   const [first, end] = useVisibleRows(body, layout);
   const grid = { gridTemplateColumns: columns.map((column) => column.width).join(' ') };
 
+  // A row that the address has opened may be far down.
+  useLayoutEffect(() => {
+    const y = body.current!.getBoundingClientRect().top + rowTop(openIndex, layout);
+    if (openIndex >= 0 && y > innerHeight) scrollBy(0, y - innerHeight / 3);
+  }, []);
+
   const activate = (row: T) => {
+    if (isWhole) setShowsAll(true);
     if (props.onActivate) props.onActivate(row);
-    else if (detail) setOpenKey(openKey === keyOf(row) ? undefined : keyOf(row));
+    else if (detail) open(row === rows[openIndex] ? undefined : row);
   };
   const moveTo = (index: number) => {
     setActive(index);
@@ -95,7 +105,7 @@ export function Rows<T>(props: RowsProps<T>) {
     if (step && rows.length) moveTo(Math.min(rows.length - 1, Math.max(0, active + step)));
     else if (event.key === 'Enter' && rows[active]) activate(rows[active]);
     else if (event.key === ' ' && rows[active] && props.onSelect) props.onSelect(rows[active]);
-    else if (event.key === 'Escape' && openKey !== undefined) setOpenKey(undefined);
+    else if (event.key === 'Escape' && openIndex >= 0) open(undefined);
     else return;
     event.preventDefault();
   };

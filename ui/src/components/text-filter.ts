@@ -1,17 +1,88 @@
-/** Every word of `filter` has to occur in the text; a word after a minus must not. */
-export function textFilter(filter: string): (text: string) => boolean {
-  const words = filter.toLowerCase().split(/\s+/).filter(Boolean);
-  const excluded = words.filter((word) => word.length > 1 && word.startsWith('-')).map((word) => word.slice(1));
-  const wanted = words.filter((word) => word.length === 1 || !word.startsWith('-'));
-  return (text) => {
-    const lower = text.toLowerCase();
-    return wanted.every((word) => lower.includes(word)) && !excluded.some((word) => lower.includes(word));
+// The syntax of all filter fields. docs/guides/web-page.md describes it.
+import type { Labels } from '../api/types';
+import { labelName, quote } from '../format/labels';
+
+/** One condition of a filter. `contains` has no label. The server takes the same as `droppedFilter`. */
+export type Term = [label: string, test: 'contains' | 'prefix' | 'equal' | 'regex', value: string, isNegated: boolean];
+
+/** Whether a row with these texts and labels is shown. A label may have a value in several sets. */
+export type RowFilter = (texts: (string | undefined | null)[], ...labels: Labels[]) => boolean;
+
+/** The last quote is missing while the user types. */
+const QUOTED = /"(?:[^"\\]|\\.)*"?|'(?:[^'\\]|\\.)*'?|`[^`]*`?/.source;
+const BARE = /[^\s,{}]/.source;
+const MATCHER = `("[^"]+"|[\\p{L}\\w.:-]+)\\s*(=~|!~|!=|=(?!=))\\s*(${QUOTED}|${BARE}*)`;
+/** Two hyphens begin a flag, not a negation. */
+const TERM = new RegExp(`(-(?!-))?(?:${MATCHER}|(${QUOTED}|${BARE}+))`, 'gu');
+
+export function parseFilter(filter: string): Term[] {
+  return [...filter.matchAll(TERM)].map(([, minus, name, operator, value, word]): Term => {
+    if (word) return ['', 'contains', unquote(word).text, Boolean(minus)];
+    const { text, isClosed } = unquote(value);
+    const pattern = text.replace(/^\(\?i\)/, '');
+    const isNegated = Boolean(minus) !== operator.startsWith('!');
+    if (operator.endsWith('~') && compile(pattern)) return [unquote(name).text, 'regex', pattern, isNegated];
+    return [unquote(name).text, isClosed ? 'equal' : 'prefix', text, isNegated];
+  });
+}
+
+function unquote(token: string): { text: string; isClosed: boolean } {
+  const [, mark, inner, end] = token.match(/^(`)([^`]*)(`?)$/) ?? token.match(/^(["'])((?:\\.|.)*?)(\1?)$/s) ?? [];
+  if (!mark) return { text: token, isClosed: false };
+  return { text: mark === '`' ? inner : inner.replace(ESCAPE, unescape), isClosed: Boolean(end) };
+}
+
+/** Other backslashes stay, so that `"\d+"` works. */
+const ESCAPE = /\\(["'\\nrt]|u[\da-f]{4})/g;
+
+function unescape(escape: string, character: string): string {
+  return character === "'" ? character : JSON.parse(`"${escape}"`);
+}
+
+function compile(pattern: string): RegExp | undefined {
+  try {
+    return new RegExp(`^(?:${pattern})$`, 'is');
+  } catch {
+    return undefined;
+  }
+}
+
+/** A row must meet all terms. Case is ignored. */
+export function textFilter(filter: string): RowFilter {
+  const terms = parseFilter(filter).map((term) => ({ finds: finderOf(term), isNegated: term[3] }));
+  return (texts, ...sets) => {
+    if (!terms.length) return true;
+    const text = texts.join(' ').toLowerCase();
+    const labels = sets.flatMap((set) => Object.entries(set));
+    return terms.every(({ finds, isNegated }) => finds(text, labels) !== isNegated);
   };
 }
 
-/** Labels as one text to search in: `job=node instance=…`. */
-export function searchableLabels(labels: Record<string, string>): string {
+function finderOf([label, test, value]: Term): (text: string, labels: [string, string][]) => boolean {
+  const [name, wanted] = [label.toLowerCase(), value.toLowerCase()];
+  if (test === 'contains') {
+    return (text, labels) =>
+      text.includes(wanted) || labels.some((pair) => pair.join('=').toLowerCase().includes(wanted));
+  }
+  const regex = test === 'regex' ? compile(value) : undefined;
+  const accepts = (found: string) =>
+    regex ? regex.test(found) : test === 'equal' ? found === wanted : found.startsWith(wanted);
+  // A row without the label may have the matcher in a text, such as an expression.
+  const spellings = {
+    prefix: [`${name}=${wanted}`, `${name}="${wanted}`],
+    equal: [`${name}="${wanted}"`],
+    regex: [`${name}=~"${wanted}"`],
+  }[test];
+  return (text, labels) => {
+    const found = labels.filter(([other]) => other.toLowerCase() === name);
+    if (found.length) return found.some(([, one]) => accepts(one.toLowerCase()));
+    return (test !== 'prefix' && accepts('')) || spellings.some((spelling) => text.includes(spelling));
+  };
+}
+
+/** The filter for rows with exactly these values. */
+export function labelFilter(labels: Labels): string {
   return Object.entries(labels)
-    .map(([name, value]) => `${name}=${value}`)
+    .map(([name, value]) => `${labelName(name)}=${quote(value)}`)
     .join(' ');
 }

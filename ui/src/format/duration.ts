@@ -10,9 +10,9 @@ const UNITS: [string, number][] = [
 const PART = /(\d+(?:\.\d+)?)(ms|[ywdhms])/g;
 const WHOLE = /^(\d+(?:\.\d+)?(ms|[ywdhms]))+$/;
 
-/** Milliseconds of a duration as PromQL writes it (`1h30m`), or undefined. */
+/** Milliseconds of a duration as PromQL writes it (`1h30m`), or undefined. Spaces may surround the units. */
 export function parseDuration(text: string): number | undefined {
-  const trimmed = text.trim();
+  const trimmed = text.replace(/(?<=\d)\s+(?=[a-z])|(?<=[a-z])\s+/g, '').trim();
   if (!WHOLE.test(trimmed)) return undefined;
   let sum = 0;
   for (const [, number, unit] of trimmed.matchAll(PART)) {

@@ -11,6 +11,11 @@ export function quote(text: string): string {
   return JSON.stringify(text);
 }
 
+/** A regular expression that matches only `text`. */
+export function regexOf(text: string): string {
+  return text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
+}
+
 /** The name of a label as it stands in an expression. */
 export function labelName(name: string): string {
   return isPlainName(name) && !name.includes(':') ? name : quote(name);

@@ -1,5 +1,7 @@
 // The server's list of what does not work. The page shows it, and judges nothing itself.
-import { ApiError, request } from '../api/request';
+import { reportFreshness } from '../api/freshness';
+import { poll, type PollState } from '../api/poll';
+import { request } from '../api/request';
 import { Observable, useObservable } from '../app/observable';
 import type { Tone } from '../components/state';
 
@@ -24,23 +26,14 @@ const ASK_EVERY_MS = 5e3;
 export const problems = new Observable<Problem[] | undefined>(undefined);
 
 /** Asks for as long as the page is open, apart from queries: these may hang when the list matters most. */
-export async function watchProblems(): Promise<never> {
-  for (;;) {
-    const list = await readProblems();
-    // Equal news render nothing.
-    if (JSON.stringify(list) !== JSON.stringify(problems.value)) problems.set(list);
-    await new Promise((resolve) => setTimeout(resolve, ASK_EVERY_MS));
-  }
-}
-
-async function readProblems(): Promise<Problem[] | undefined> {
-  try {
-    return (await request<Problem[]>('status/problems')).data;
-  } catch (error) {
-    if (error instanceof ApiError) return undefined;
-    // The connection broke within the response.
-    return problems.value;
-  }
+export function watchProblems(): void {
+  const source = Symbol();
+  const load = async (signal: AbortSignal) => (await request<Problem[]>('status/problems', {}, signal)).data;
+  const onState = (state: PollState<Problem[]>) => {
+    problems.setIfChanged(state.value);
+    reportFreshness(source, state);
+  };
+  poll(load, onState, { kind: 'probe', everyMs: ASK_EVERY_MS });
 }
 
 export function seriousOf(list: Problem[] = []): Problem[] {

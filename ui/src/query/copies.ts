@@ -1,11 +1,9 @@
 // A query in the forms in which people take it elsewhere.
 import { headersFor } from '../api/credentials';
 import { BACKGROUND } from '../api/request';
-import type { Labels } from '../api/types';
 import { formatExact } from '../format/number';
 import type { Answer } from './answer/answer';
-import type { RangeData } from './answer/range-data';
-import type { SeriesTable } from './answer/series-table';
+import { lastValueOf, type SeriesTable } from './answer/series-table';
 
 /**
  * A command for each expression, with the times of the answer. No secret is copied: the command takes a token from
@@ -34,29 +32,46 @@ export async function needsLogin(): Promise<boolean> {
   );
 }
 
-export function tableAsCsv({ metrics, last, commonLabels, differingLabels }: SeriesTable): string {
-  const names = [...Object.keys(commonLabels), ...differingLabels.map(({ name }) => name)];
-  const lines = metrics.map((labels, row) => [...names.map((name) => labels[name] ?? ''), formatExact(last[row])]);
-  return [[...names, 'value'], ...lines].map((cells) => cells.map(csvCell).join(',')).join('\n');
+/** The table of a graph also has the minimum, the average and the maximum. */
+export function tableAsCsv(table: SeriesTable, rows: number[]): string {
+  const { range } = table;
+  const summaries = range ? (['min', 'avg', 'max'] as const) : [];
+  const { heading, labelCells } = labelColumns(table, ['value', ...summaries]);
+  const lineOf = (row: number) => {
+    const summary = summaries.map((name) => range![name][row]).map((one) => (Number.isNaN(one) ? undefined : one));
+    const values = [lastValueOf(table, row), ...summary];
+    return labelCells(row) + values.map((value) => (value === undefined ? '' : formatExact(value))).join(',');
+  };
+  return [heading, ...rows.map(lineOf)].join('\n');
 }
 
 /** A line for each point, in parts for a Blob: a graph may have millions. Steps without a value are left out. */
-export function pointsAsCsv({ commonLabels, differingLabels }: SeriesTable, data: RangeData): string[] {
-  const { metrics, values, start, stepSeconds, steps } = data;
-  const names = [...Object.keys(commonLabels), ...differingLabels.map(({ name }) => name)];
-  const headings = names.map((name) => (name === 'time' || name === 'value' ? `label_${name}` : name));
+export function pointsAsCsv(table: SeriesTable, rows: number[]): string[] {
+  const { values, start, stepSeconds, steps } = table.range!.data;
+  const { heading, labelCells } = labelColumns(table, ['time', 'value']);
   const timeOf = (step: number) => new Date(Math.round((start + step * stepSeconds) * 1000)).toISOString();
   const times = Array.from({ length: steps }, (_, step) => timeOf(step));
-  const linesOf = (labels: Labels, row: number) => {
-    const series = names.map((name) => `${csvCell(labels[name] ?? '')},`).join('');
+  const linesOf = (row: number) => {
+    const series = labelCells(row);
     const lineOf = (time: string, value: number) =>
-      Number.isNaN(value) ? '' : `${series}${time},${csvCell(formatExact(value))}\n`;
+      Number.isNaN(value) ? '' : `${series}${time},${formatExact(value)}\n`;
     return times.map((time, step) => lineOf(time, values[row * steps + step])).join('');
   };
-  return [`${[...headings, 'time', 'value'].map(csvCell).join(',')}\n`, ...metrics.map(linesOf)];
+  return [`${heading}\n`, ...rows.map(linesOf)];
 }
 
-const NUMBER = /^-?\d+(\.\d+)?(e[+-]?\d+)?$/;
+/** The columns before `others`. A label with the name of one of these gets the prefix `label_`. */
+function labelColumns({ metrics, commonLabels, differingLabels }: SeriesTable, others: string[]) {
+  const names = [...Object.keys(commonLabels), ...differingLabels.map(({ name }) => name)];
+  const unused = (name: string): string => (names.includes(name) ? unused(`label_${name}`) : name);
+  const headings = names.map((name) => (others.includes(name) ? unused(name) : name));
+  return {
+    heading: [...headings, ...others].map(csvCell).join(','),
+    labelCells: (row: number) => names.map((name) => `${csvCell(metrics[row][name] ?? '')},`).join(''),
+  };
+}
+
+const NUMBER = /^(-?\d+(\.\d+)?(e[+-]?\d+)?|[+-]Inf)$/;
 /** Spreadsheets also begin a cell after a tab, a line break or, in many countries, a semicolon. */
 const FORMULA = /(^|[;\t\r\n])(?=[\s"]*[=+\-@])/g;
 

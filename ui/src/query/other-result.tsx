@@ -4,6 +4,7 @@ import { Rows, type Column } from '../components/rows';
 import { seriesSelector } from '../format/labels';
 import { formatInteger } from '../format/number';
 import { formatClock } from '../format/time';
+import { enclose } from '../promql/enclose';
 import type { OtherData } from './answer/answer';
 
 interface OtherResultProps {
@@ -28,7 +29,7 @@ export function OtherResult({ data, expression, onAsk }: OtherResultProps) {
       <Note>
         This expression returns samples over a time, which cannot be drawn. A function makes one value of them:{' '}
         {FUNCTIONS.map((name) => (
-          <button key={name} class="chip" onClick={() => onAsk(`${name}(${expression})`)}>
+          <button key={name} class="chip" onClick={() => onAsk(name + enclose(expression))}>
             {name}(…)
           </button>
         ))}

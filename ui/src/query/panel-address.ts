@@ -1,4 +1,5 @@
 // The Query page in its address: reads links of Prometheus 1, 2 and 3, and writes links that Prometheus 3 reads.
+import type { Sort } from '../components/rows';
 import { formatDuration, parseDuration } from '../format/duration';
 import { draftParameters, readDraft, type AlertDraft } from './alert/alert-draft';
 import { DEFAULT_LENGTH_MS, REFRESH_SECONDS, type TimeRange } from './time-range';
@@ -20,6 +21,12 @@ export interface Panel {
   asLines: boolean;
   /** Of the rows of the table. */
   filter: string;
+  /** Undefined: as suits the result. */
+  sort?: Sort;
+  /** The `shortId` of each selected series. */
+  selected: string[];
+  /** Whether the graph hides the series that are not selected. */
+  hidesOthers: boolean;
   isStacked: boolean;
   showsExemplars: boolean;
   showsExplanation: boolean;
@@ -49,6 +56,8 @@ export function newPanel(expression = ''): Panel {
     yAxis: 'fit',
     asLines: false,
     filter: '',
+    selected: [],
+    hidesOthers: false,
     isStacked: false,
     showsExemplars: false,
     showsExplanation: false,
@@ -102,6 +111,9 @@ function readPanel(parameters: URLSearchParams, prefix: string): Panel {
     yAxis: get('y_axis') === 'log' ? 'log' : get('y_axis_min') === '0' ? 'zero' : 'fit',
     asLines: get('lines') === '1',
     filter: get('filter'),
+    sort: get('sort') ? { by: get('sort').replace(/^-/, ''), descending: get('sort').startsWith('-') } : undefined,
+    selected: get('selected').split('.').filter(Boolean),
+    hidesOthers: get('hide_others') === '1',
     view: tab === '1' || tab === 'table' ? 'table' : 'graph',
     isStacked: get('display_mode') === 'stacked' || get('stacked') === '1',
     showsExemplars: get('show_exemplars') === '1',
@@ -116,8 +128,13 @@ function readPanel(parameters: URLSearchParams, prefix: string): Panel {
 
 function readStep(get: (name: string) => string): number | undefined {
   const isFixed = ['fixed', 'custom'].includes(get('res_type'));
-  const seconds = Number(get('step_input')) || (isFixed ? Number(get('res_step')) : 0);
-  return seconds > 0 ? seconds : undefined;
+  return parseStep(get('step_input')) ?? (isFixed ? parseStep(get('res_step')) : undefined);
+}
+
+/** The seconds of a duration or a number. Undefined if it is neither, or below a millisecond. */
+export function parseStep(text: string): number | undefined {
+  const seconds = (parseDuration(text) ?? Number(text) * 1000) / 1000;
+  return seconds >= 0.001 && Number.isFinite(seconds) ? seconds : undefined;
 }
 
 /** The time of the first panel is that of the page. */
@@ -129,7 +146,6 @@ export function readRange(parameters: URLSearchParams, defaultLengthMs: number):
 }
 
 export function writeQueryState({ panels, range, refreshSeconds }: QueryState): string {
-  if (panels.length === 1 && !panels[0].expression && !refreshSeconds) return 'query';
   const parameters = new URLSearchParams();
   const all = panels.flatMap((panel) => {
     const own = panelParameters(panel, range);
@@ -168,6 +184,9 @@ function panelParameters(panel: Panel, range: TimeRange): Record<string, string 
     y_axis_min: panel.yAxis === 'zero' ? '0' : undefined,
     lines: panel.asLines ? '1' : undefined,
     filter: panel.filter || undefined,
+    sort: panel.sort && (panel.sort.descending ? '-' : '') + panel.sort.by,
+    selected: panel.selected.join('.') || undefined,
+    hide_others: panel.hidesOthers ? '1' : undefined,
     firings: panel.showsFirings ? '1' : undefined,
     ...(panel.alert && draftParameters(panel.alert)),
   };

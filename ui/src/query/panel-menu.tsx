@@ -2,21 +2,26 @@ import { useState } from 'preact/hooks';
 import { request } from '../api/request';
 import { CopyButton } from '../components/copy-button';
 import { Menu } from '../components/menu';
-import { formatDuration, parseDuration } from '../format/duration';
+import { formatDuration } from '../format/duration';
+import { formatInteger } from '../format/number';
 import { NEW_ALERT, ruleFileYaml } from './alert/alert-draft';
 import type { Answer } from './answer/answer';
 import { curlCommands, needsLogin, pointsAsCsv, tableAsCsv } from './copies';
-import type { Comparison, Panel, YAxis } from './panel-address';
+import { parseStep, type Comparison, type Panel, type YAxis } from './panel-address';
+import { exportedRows, type ShownRows } from './result/shown-rows';
 
 interface PanelMenuProps {
   panel: Panel;
   answer?: Answer;
+  shown?: ShownRows;
   onPanel: (changes: Partial<Panel>) => void;
 }
 
-export function PanelMenu({ panel, answer, onPanel }: PanelMenuProps) {
+export function PanelMenu({ panel, answer, shown, onPanel }: PanelMenuProps) {
   const { expression } = panel;
-  const table = answer?.table;
+  const table = shown?.table;
+  const rows = shown ? exportedRows(shown, panel) : [];
+  const drawn = answer?.limit ? [answer.limit.left] : [expression, ...panel.joined.filter(Boolean)];
   const [hasLogin, setHasLogin] = useState(false);
   return (
     <Menu title="More" onOpen={() => needsLogin().then(setHasLogin)}>
@@ -41,18 +46,28 @@ export function PanelMenu({ panel, answer, onPanel }: PanelMenuProps) {
       <FormatButton panel={panel} onPanel={onPanel} />
       <hr />
       <CopyButton text={() => location.href}>Copy link</CopyButton>
-      <CopyButton text={() => curlCommands([expression, ...panel.joined.filter(Boolean)], answer, hasLogin)}>
-        Copy as curl
-      </CopyButton>
-      {table && <CopyButton text={() => tableAsCsv(table)}>Copy table as CSV</CopyButton>}
+      <CopyButton text={() => curlCommands(drawn, answer, hasLogin)}>Copy as curl</CopyButton>
+      {table && <CopyButton text={() => tableAsCsv(table, rows)}>Copy table as CSV</CopyButton>}
       <CopyButton text={() => ruleFileYaml(expression, panel.alert ?? NEW_ALERT)}>Copy as alerting rule</CopyButton>
       {table?.range && (
-        <button class="link" onClick={() => saveCsv(pointsAsCsv(table, table.range!.data))}>
+        <button class="link" onClick={() => saveCsv(pointsAsCsv(table, rows))}>
           Save points as CSV
         </button>
       )}
+      {answer && table && <ExportNote answer={answer} rowCount={rows.length} seriesCount={table.metrics.length} />}
     </Menu>
   );
+}
+
+/** In what the exports differ from each other, or from the expression. */
+function ExportNote({ answer, rowCount, seriesCount }: { answer: Answer; rowCount: number; seriesCount: number }) {
+  const sentences = [
+    rowCount < seriesCount &&
+      `CSV has the ${formatInteger(rowCount)} series shown; curl returns all ${formatInteger(seriesCount)}.`,
+    answer.limit && 'CSV and curl have the whole curve, as the graph does.',
+    answer.excursions && 'Points are the values at the steps, without the extremes between them.',
+  ].filter(Boolean);
+  return sentences.length ? <p class="small">{sentences.join(' ')}</p> : null;
 }
 
 /** Time for the browser to begin the download. */
@@ -106,11 +121,13 @@ function YAxisSelect({ panel, onPanel }: Pick<PanelMenuProps, 'panel' | 'onPanel
   );
 }
 
-/** Takes seconds or a duration. With anything else, the page chooses. */
+/** Takes seconds or a duration. Without a text, the page chooses. */
 function StepField({ panel: { stepSeconds }, onPanel }: Pick<PanelMenuProps, 'panel' | 'onPanel'>) {
-  const choose = (text: string) => {
-    const seconds = (parseDuration(text) ?? Number(text) * 1000) / 1000;
-    onPanel({ stepSeconds: seconds > 0 && Number.isFinite(seconds) ? seconds : undefined });
+  const choose = (field: HTMLInputElement) => {
+    const seconds = parseStep(field.value);
+    if (seconds || !field.value.trim()) return onPanel({ stepSeconds: seconds });
+    field.setCustomValidity('Write seconds or a duration, such as 30, 90s or 5m.');
+    field.reportValidity();
   };
   return (
     <label>
@@ -120,7 +137,8 @@ function StepField({ panel: { stepSeconds }, onPanel }: Pick<PanelMenuProps, 'pa
         size={9}
         placeholder="automatic"
         defaultValue={stepSeconds ? formatDuration(stepSeconds * 1000) : ''}
-        onChange={(event) => choose(event.currentTarget.value)}
+        onInput={(event) => event.currentTarget.setCustomValidity('')}
+        onChange={(event) => choose(event.currentTarget)}
       />
     </label>
   );

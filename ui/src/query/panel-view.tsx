@@ -1,4 +1,4 @@
-import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import { Choice } from '../components/choice';
 import { Icon } from '../components/icon';
 import { Note } from '../components/note';
@@ -6,7 +6,7 @@ import { formatClock } from '../format/time';
 import { NEW_ALERT } from './alert/alert-draft';
 import { AlertPreview } from './alert/alert-preview';
 import { FiringNote } from './alert/firing-note';
-import { rankByFirings, type RuleFirings } from './alert/firings';
+import type { RuleFirings } from './alert/firings';
 import { AnswerFacts } from './answer-facts';
 import { ExpressionError, type Answer } from './answer/answer';
 import { useAnswer } from './answer/use-answer';
@@ -20,6 +20,7 @@ import type { Panel } from './panel-address';
 import { PanelMenu } from './panel-menu';
 import { findMistake, Problem, readableWarning } from './problem';
 import { Result } from './result/result';
+import { useShownRows, type ShownRows } from './result/shown-rows';
 import type { TimeRange } from './time-range';
 
 interface PanelViewProps {
@@ -48,6 +49,8 @@ export function PanelView(props: PanelViewProps) {
   const [text, setText] = useState(expression);
   const state = useAnswer({ panel, range, run, width: () => box.current!.clientWidth });
   const { answer, running, error, isStopped } = state;
+
+  const shown = useShownRows(answer, panel, props.firings);
 
   const failed = error instanceof ExpressionError ? error.expression : expression;
   useEffect(
@@ -138,20 +141,32 @@ export function PanelView(props: PanelViewProps) {
               ]}
               onChange={(view) => onPanel({ view })}
             />
-            <PanelMenu panel={panel} answer={answer} onPanel={onPanel} />
+            <PanelMenu panel={panel} answer={answer} shown={shown} onPanel={onPanel} />
           </div>
           {error && !error.passes && (
             <Note tone="bad">
-              <Problem error={error} expression={failed} onAsk={mend} />
+              <Problem
+                error={error}
+                expression={failed}
+                onAsk={mend}
+                onAutomaticStep={() => onPanel({ stepSeconds: undefined })}
+              />
             </Note>
           )}
-          {error?.passes && answer && <Note tone="wait">Last result: {formatClock(answer.end * 1000)}.</Note>}
+          {error?.passes && !answer && <Note tone="wait">No result yet: the server has not responded. Retrying.</Note>}
+          {state.isOld && answer && <Note tone="wait">Last result: {formatClock(answer.end * 1000)}.</Note>}
           {answer && <Warnings answer={answer} />}
           {panel.showsExplanation && answer && !awaitsGraph && !isStopped && (
             <Explanation key={answer.expression} answer={answer} onAsk={(next) => onPanel({ expression: next })} />
           )}
           {answer && (
-            <AnswerView {...props} answer={answer} isWhole={!running && !error && !isStopped} isStopped={isStopped} />
+            <AnswerView
+              {...props}
+              answer={answer}
+              shown={shown}
+              isWhole={!running && !error && !isStopped}
+              isStopped={isStopped}
+            />
           )}
         </>
       )}
@@ -174,13 +189,14 @@ function Warnings({ answer: { warnings, infos } }: { answer: Answer }) {
   );
 }
 
-function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean; isStopped?: boolean }) {
-  const { answer, panel, range, onPanel, onRange, isWhole, firings } = props;
-  const rankOfFiring = useMemo(() => firings && rankByFirings(firings, answer.start * 1000), [firings, answer.start]);
+function AnswerView(
+  props: PanelViewProps & { answer: Answer; shown?: ShownRows; isWhole: boolean; isStopped?: boolean },
+) {
+  const { answer, panel, range, onPanel, onRange, isWhole, shown } = props;
   const { table, other } = answer;
   if (other)
     return <OtherResult data={other} expression={answer.expression} onAsk={(expression) => onPanel({ expression })} />;
-  if (!table) return null;
+  if (!table || !shown) return null;
   const handlers: FixHandlers = {
     onAsk: (expression) => onPanel({ expression }),
     onEnd: (endMs) => onRange({ ...range, endMs }),
@@ -190,18 +206,17 @@ function AnswerView(props: PanelViewProps & { answer: Answer; isWhole: boolean; 
     <AlertPreview answer={answer} draft={panel.alert} onDraft={(alert) => onPanel({ alert })} {...handlers} />
   );
   if (table.metrics.length) {
-    // Another expression or view sorts and selects anew.
+    // Another expression or view chooses the colours anew.
     const key = `${panel.view} ${answer.expression}`;
     return (
       <Result
         key={key}
         answer={answer}
-        table={table}
+        shown={shown}
         panel={panel}
         onPanel={onPanel}
         onRange={onRange}
         belowChart={preview}
-        rankOfFiring={rankOfFiring}
       />
     );
   }

@@ -6,25 +6,29 @@ import type { Mistake } from './editor/expression-editor';
 import { loadAnalysis } from './load-analysis';
 
 interface SyntaxError {
-  /** Both from 1. */
+  /** From 1. */
   line: number;
-  column: number;
+  /** The index in the line. */
+  place: number;
   message: string;
 }
 
 /** `invalid parameter "query": 1:9: parse error: unexpected identifier "bz"` */
-function parseSyntaxError({ message }: ApiError): SyntaxError | undefined {
-  const match = message.match(/^(?:invalid parameter "query": )?(\d+):(\d+): (?:parse error: )?([^]*)$/);
+export function parseSyntaxError({ message }: ApiError, expression: string): SyntaxError | undefined {
+  const match = message.match(/^(?:invalid parameter "[^"]+": )?(\d+):(\d+): (?:parse error: )?([^]*)$/);
   if (!match) return undefined;
-  return { line: Number(match[1]), column: Number(match[2]), message: match[3] };
+  const line = Number(match[1]);
+  // The server counts bytes of UTF-8, from 1.
+  const bytes = new TextEncoder().encode(expression.split('\n')[line - 1]).subarray(0, Number(match[2]) - 1);
+  return { line, place: new TextDecoder().decode(bytes).length, message: match[3] };
 }
 
 /** Where the server stopped understanding the expression. */
 export function findMistake(error: ApiError, expression: string): Mistake | undefined {
-  const found = parseSyntaxError(error);
+  const found = parseSyntaxError(error, expression);
   if (!found) return undefined;
   const before = expression.split('\n').slice(0, found.line - 1);
-  const place = before.reduce((length, line) => length + line.length + 1, 0) + found.column - 1;
+  const place = before.reduce((length, line) => length + line.length + 1, 0) + found.place;
   return { from: Math.min(place, expression.length - 1), to: place + 1, message: found.message };
 }
 
@@ -34,8 +38,8 @@ interface ProblemProps {
   onAsk: (expression: string) => void;
 }
 
-export function Problem({ error, expression, onAsk }: ProblemProps) {
-  const found = parseSyntaxError(error);
+export function Problem({ error, expression, onAsk, onAutomaticStep }: ProblemProps & { onAutomaticStep: () => void }) {
+  const found = parseSyntaxError(error, expression);
   if (found) {
     return (
       <>
@@ -48,6 +52,16 @@ export function Problem({ error, expression, onAsk }: ProblemProps) {
     return (
       <>
         <b>The query timed out.</b> Choose a shorter range, or fewer series.
+      </>
+    );
+  }
+  if (error.message.includes('exceeded maximum resolution')) {
+    return (
+      <>
+        <b>The step is too small for this range.</b>{' '}
+        <button class="chip" onClick={onAutomaticStep}>
+          Choose the step automatically
+        </button>
       </>
     );
   }
@@ -77,16 +91,17 @@ function Mend({ error, expression, onAsk }: ProblemProps) {
 
 const CONTEXT = 40;
 
-function SyntaxProblem({ found, expression }: { found: SyntaxError; expression: string }) {
+export function SyntaxProblem({ found, expression }: { found: SyntaxError; expression: string }) {
   const line = expression.split('\n')[found.line - 1] ?? '';
-  const place = Math.min(line.length, found.column - 1);
+  const { place } = found;
+  const [marked = ' '] = line.slice(place);
   return (
     <>
       <b>{found.message.charAt(0).toUpperCase() + found.message.slice(1)}</b>
       <code class="place">
         {line.slice(Math.max(0, place - CONTEXT), place)}
-        <mark>{line.charAt(place) || ' '}</mark>
-        {line.slice(place + 1, place + CONTEXT)}
+        <mark>{marked}</mark>
+        {line.slice(place + marked.length, place + CONTEXT)}
       </code>
     </>
   );

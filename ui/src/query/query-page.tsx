@@ -1,5 +1,5 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
-import { address, navigate, replaceAddress, useSearch } from '../app/address';
+import { address, navigate, replaceAddress, searchOf, useSearch } from '../app/address';
 import { isTyping } from '../app/keyboard';
 import { useObservable } from '../app/observable';
 import { serverReturns } from '../app/server-health';
@@ -17,9 +17,17 @@ export function QueryPage() {
   return useSearch().get('changes') ? <ChangesPage /> : <Panels />;
 }
 
+const FOR_ONE_EXPRESSION: Partial<Panel> = {
+  filter: '',
+  sort: undefined,
+  selected: [],
+  hidesOthers: false,
+  showsFirings: false,
+};
+
 /** Expressions, each with its graph and its table. The address holds all that a link should bring back. */
 function Panels() {
-  const search = useObservable(address).split('?')[1] ?? '';
+  const search = searchOf(useObservable(address));
   const defaultLengthMs = useDefaultLength();
   const state = useMemo(() => readQueryState(search, defaultLengthMs), [search, defaultLengthMs]);
   const { panels, range, refreshSeconds } = state;
@@ -40,8 +48,9 @@ function Panels() {
   if (awaitsRange) return <div class="blank" />;
 
   const changePanel = (index: number, changes: Partial<Panel>) => {
-    // The filter is for the series of one expression, and its letters are no steps of the history.
-    const panel = { ...panels[index], ...('expression' in changes && { filter: '', showsFirings: false }), ...changes };
+    const isOtherExpression = 'expression' in changes;
+    const panel = { ...panels[index], ...(isOtherExpression && FOR_ONE_EXPRESSION), ...changes };
+    // The letters of a filter are no steps of the history.
     ('filter' in changes ? replaceAddress : navigate)(writeQueryState({ ...state, panels: panels.with(index, panel) }));
   };
   const removePanel = (index: number) => {
@@ -77,7 +86,9 @@ function Panels() {
       ))}
       {isStart ? (
         <Start
-          onAsk={(expression, endMs) => change({ panels: [{ ...panels[0], expression }], range: { ...range, endMs } })}
+          onAsk={(expression, endMs = range.endMs) =>
+            change({ panels: [{ ...panels[0], expression }], range: { ...range, endMs } })
+          }
         />
       ) : (
         <button class="add" onClick={() => change({ panels: [...panels, newPanel()] })}>

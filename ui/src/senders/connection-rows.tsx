@@ -15,12 +15,17 @@ const STATES: Record<Connection['state'], { tone: Tone; word: string; sentence: 
   idle: { tone: 'none', word: 'Idle', sentence: 'It has sent no request lately.' },
 };
 
+export function stateWordOf(state: Connection['state']): string {
+  return STATES[state].word;
+}
+
 export function ConnectionRows({ connections }: { connections: Connection[] }) {
   const isNarrow = useNarrowScreen();
   const token = connections.some(({ token }) => token) ? [TOKEN] : [];
   return (
     <Rows
       name="Connections"
+      parameter="open_connection"
       unit="connections"
       rows={connections}
       columns={isNarrow ? [STATE, ADDRESS_AND_AGENT, RATE] : [STATE, ADDRESS, AGENT, ...token, REFUSAL, RATE, LAST]}
@@ -41,7 +46,7 @@ function ConnectionDetails({ connection }: { connection: Connection }) {
     token,
     'writes to': isCluster && nodes.join(', '),
     'last request': ago(idleSeconds),
-    refused: counts.join(', '),
+    rejected: counts.join(', '),
     'last rejection': lastRefusal && `${ago(lastRefusal.ageSeconds)}: ${lastRefusal.message}`,
   }).filter(([, text]) => text);
   return (

@@ -1,25 +1,25 @@
 import { useMemo } from 'preact/hooks';
 import { useApi } from '../api/use-api';
 import { link, replaceAddress, useSearch } from '../app/address';
+import { useBadgeCount } from '../app/badge-counts';
 import { Failure } from '../components/failure';
 import { FilterField } from '../components/filter-field';
 import { Headline } from '../components/headline';
-import { searchableLabels, textFilter } from '../components/text-filter';
+import { textFilter } from '../components/text-filter';
 import { formatCount, formatInteger } from '../format/number';
 import { useMayBeBlind } from '../problems/problems';
-import { ConnectionRows } from './connection-rows';
-import { isOverdue, withUnknownSites, type Senders } from './senders-response';
+import { ConnectionRows, stateWordOf } from './connection-rows';
+import { countOverdue, isOverdue, withUnknownSites, type Senders } from './senders-response';
 import { SiteRows } from './site-rows';
-
-const REFRESH_MS = 15e3;
 
 /** Who writes to Narthex, who has stopped, and who is refused. */
 export function SendersPage() {
   const filter = useSearch().get('search') ?? '';
-  const { response, error } = useApi<Senders>('status/senders', { everyMs: REFRESH_MS });
+  const { response, error } = useApi<Senders>('status/senders');
   const mayBeBlind = useMayBeBlind(response?.warnings);
   const all = useMemo(() => response && withUnknownSites(response.data), [response]);
   const shown = useMemo(() => all && filterSenders(all, filter), [all, filter]);
+  useBadgeCount('senders', response && countOverdue(response.data));
   if (!response || !all || !shown) return error ? <Failure error={error} subject="senders" /> : <div class="blank" />;
 
   const isIncomplete = Boolean(response.warnings?.length);
@@ -54,13 +54,16 @@ export function SendersPage() {
 }
 
 function filterSenders(senders: Senders, filter: string): Senders {
-  // Problems and alerts name a site as `{cluster="eu"}`.
-  const matches = textFilter(filter.replaceAll('"', '').replace(/[{},]/g, ' '));
+  const matches = textFilter(filter);
   return {
     ...senders,
-    sites: senders.sites.filter(({ labels, state }) => matches(`${state} ${searchableLabels(labels)}`)),
-    connections: senders.connections.filter(({ state, address, userAgent, token, refusals, nodes }) =>
-      matches([state, address, userAgent, token, ...Object.keys(refusals), ...nodes].join(' ')),
+    sites: senders.sites.filter(({ labels, state }) => matches([], labels, { state })),
+    connections: senders.connections.filter(({ state, address, userAgent, token, refusals, lastRefusal, nodes }) =>
+      matches(
+        [userAgent, lastRefusal?.message, ...Object.keys(refusals), ...nodes],
+        { state, address, token },
+        { state: stateWordOf(state) },
+      ),
     ),
   };
 }

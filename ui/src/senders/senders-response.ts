@@ -48,3 +48,7 @@ export function withUnknownSites(senders: Senders): Senders {
 export function isOverdue({ state }: Site): boolean {
   return state === 'silent' || state === 'late';
 }
+
+export function countOverdue(senders: Senders): number {
+  return withUnknownSites(senders).sites.filter(isOverdue).length;
+}

@@ -21,6 +21,7 @@ export function SiteRows({ sites }: { sites: Site[] }) {
   return (
     <Rows
       name="Sites"
+      parameter="open_site"
       unit="sites"
       rows={sites}
       columns={isNarrow ? [STATE, LABELS, NEWEST] : [STATE, LABELS, NOTE, TARGETS, NEWEST]}

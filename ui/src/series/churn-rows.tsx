@@ -1,5 +1,6 @@
-import { useEffect, useState } from 'preact/hooks';
 import { queryVector } from '../api/instant';
+import { useLoad } from '../api/use-api';
+import { Failure } from '../components/failure';
 import { Note } from '../components/note';
 import { Rows, type Column } from '../components/rows';
 import { textFilter } from '../components/text-filter';
@@ -18,20 +19,13 @@ const METRICS_MAX = 200;
 
 /** The metrics with the most series within a time, and how many of these have ended. */
 export function ChurnRows({ lengthMs, filter }: { lengthMs: number; filter: string }) {
-  const [rows, setRows] = useState<Churn[]>();
-  const [failure, setFailure] = useState('');
-  useEffect(() => {
-    const abort = new AbortController();
-    readChurn(lengthMs, abort.signal).then(
-      setRows,
-      (error: Error) => abort.signal.aborted || setFailure(error.message),
-    );
-    return () => abort.abort();
-  }, [lengthMs]);
-  if (failure) {
+  const { value: rows, error } = useLoad(lengthMs, (signal) => readChurn(lengthMs, signal), { kind: 'costly' });
+  if (!rows && error?.isTransient) return <Failure error={error} subject="series counts" />;
+  if (!rows && error) {
     return (
       <Note tone="bad">
-        <b>Cannot count all series of this time.</b> Choose a shorter one, or open a metric under Metrics. {failure}
+        <b>Cannot count all series of this time.</b> Choose a shorter one, or open a metric under Metrics.{' '}
+        {error.message}
       </Note>
     );
   }
@@ -40,7 +34,8 @@ export function ChurnRows({ lengthMs, filter }: { lengthMs: number; filter: stri
   return (
     <Rows
       name="Series that have ended"
-      rows={rows.filter(({ metric }) => matches(metric))}
+      parameter="open_row"
+      rows={rows.filter(({ metric }) => matches([], { __name__: metric }))}
       columns={COLUMNS}
       keyOf={({ metric }) => metric}
       initialCount={40}

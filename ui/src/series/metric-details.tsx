@@ -1,27 +1,22 @@
-import { useEffect, useState } from 'preact/hooks';
+import { useLoad } from '../api/use-api';
 import { link, queryLink } from '../app/address';
+import { Failure } from '../components/failure';
 import { useNarrowScreen } from '../components/narrow-screen';
 import { Rows, type Column } from '../components/rows';
 import { ShareBar } from '../components/share-bar';
+import { labelFilter } from '../components/text-filter';
 import { formatDuration } from '../format/duration';
 import { formatInteger, formatPercent } from '../format/number';
-import { quote } from '../format/labels';
-import { readMetricStatistics, type LabelEffect, type MetricStatistics, type Source } from './metric-statistics';
+import { quote, seriesSelector } from '../format/labels';
+import { labelValuesLink } from './label-details';
+import { readMetricStatistics, type LabelEffect, type Source } from './metric-statistics';
 
 /** Which labels make the series of a metric, what dropping them would save, and where the series come from. */
 export function MetricDetails({ metric, lengthMs }: { metric: string; lengthMs: number }) {
   const isNarrow = useNarrowScreen();
-  const [statistics, setStatistics] = useState<MetricStatistics>();
-  const [failure, setFailure] = useState('');
-  useEffect(() => {
-    const abort = new AbortController();
-    readMetricStatistics(metric, lengthMs, abort.signal).then(setStatistics, (error: Error) => {
-      if (!abort.signal.aborted) setFailure(error.message);
-    });
-    return () => abort.abort();
-  }, [metric, lengthMs]);
-
-  if (failure) return <p class="hint">Cannot count the series: {failure}</p>;
+  const load = (signal: AbortSignal) => readMetricStatistics(metric, lengthMs, signal);
+  const { value: statistics, error } = useLoad([metric, lengthMs], load, { kind: 'costly' });
+  if (!statistics && error) return <Failure error={error} subject="series counts" />;
   if (!statistics) return <p class="hint">Counting …</p>;
   const { seriesCount, activeCount, growth, labels, sources } = statistics;
   return (
@@ -39,7 +34,7 @@ export function MetricDetails({ metric, lengthMs }: { metric: string; lengthMs: 
       <Rows
         name="Labels"
         rows={labels}
-        columns={isNarrow ? LABEL_COLUMNS : [...LABEL_COLUMNS, SHARE_BAR]}
+        columns={[labelColumn(metric), ...LABEL_COLUMNS, ...(isNarrow ? [] : [SHARE_BAR])]}
         keyOf={({ name }) => name}
       />
       {sources.length > 0 && (
@@ -57,8 +52,20 @@ export function MetricDetails({ metric, lengthMs }: { metric: string; lengthMs: 
   );
 }
 
+function labelColumn(metric: string): Column<LabelEffect> {
+  return {
+    id: 'label',
+    head: 'label',
+    width: 'minmax(80px, 2fr)',
+    cell: ({ name }) => (
+      <a href={labelValuesLink(name, seriesSelector({ __name__: metric }))} title={`Query the values of ${name}`}>
+        <bdi>{name}</bdi>
+      </a>
+    ),
+  };
+}
+
 const LABEL_COLUMNS: Column<LabelEffect>[] = [
-  { id: 'label', head: 'label', width: 'minmax(80px, 2fr)', cell: ({ name }) => <bdi title={name}>{name}</bdi> },
   {
     id: 'values',
     head: 'values',
@@ -103,7 +110,11 @@ const SOURCE_COLUMNS: Column<Source>[] = [
     head: 'instance',
     width: 'minmax(80px, 4fr)',
     cell: ({ instance }) =>
-      instance ? <a href={link('targets', { search: instance })}>{instance}</a> : <span class="quiet">none</span>,
+      instance ? (
+        <a href={link('targets', { search: labelFilter({ instance }) })}>{instance}</a>
+      ) : (
+        <span class="quiet">none</span>
+      ),
   },
   {
     id: 'series',

@@ -1,3 +1,4 @@
+import type { Labels } from '../api/types';
 import { useApi } from '../api/use-api';
 import { link, replaceAddress, useSearch } from '../app/address';
 import { Choice } from '../components/choice';
@@ -38,7 +39,10 @@ const HOUR_MS = 3600e3;
 
 /** Where the series come from: metrics, their labels, and the targets that bring them. */
 export function SeriesPage() {
-  const { response, receivedMs, error } = useApi<TsdbStatus>('status/tsdb', { params: { limit: ENTRIES_MAX } });
+  const { response, receivedMs, error } = useApi<TsdbStatus>('status/tsdb', {
+    params: { limit: ENTRIES_MAX },
+    kind: 'costly',
+  });
   const search = useSearch();
   const view = VIEWS.find((view) => view === search.get('show')) ?? 'metrics';
   const filter = search.get('search') ?? '';
@@ -119,17 +123,18 @@ function EntryRows({ status, view, filter, lengthMs }: EntryRowsProps) {
   const isNarrow = useNarrowScreen();
   const entries = entriesOf(status, view);
   const matches = textFilter(filter);
-  const shown = entries.filter(({ name }) => matches(name));
+  const shown = entries.filter(({ name }) => matches([name], labelsOf(view, name)));
   return (
     <>
       <Rows
         key={view}
         name="Series statistics"
+        parameter="open_row"
         rows={shown}
         columns={columnsOf(view, entries, status.headStats.numSeries, isNarrow)}
         keyOf={({ name }) => name}
         initialCount={40}
-        detail={detailOf(view, lengthMs)}
+        detail={({ name }) => <EntryDetails view={view} name={name} lengthMs={lengthMs} />}
       />
       {!shown.length && (
         <p class="hint">
@@ -153,10 +158,21 @@ function entriesOf(status: TsdbStatus, view: View): Entry[] {
   }
 }
 
-function detailOf(view: View, lengthMs: number) {
-  if (view === 'metrics') return ({ name }: Entry) => <MetricDetails metric={name} lengthMs={lengthMs} />;
-  if (view === 'labels') return ({ name }: Entry) => <LabelDetails label={name} lengthMs={lengthMs} />;
-  return undefined;
+/** `job=node`. A value may contain `=`. */
+function splitPair(pair: string): [label: string, value: string] {
+  const at = pair.indexOf('=');
+  return [pair.slice(0, at), pair.slice(at + 1)];
+}
+
+function labelsOf(view: View, name: string): Labels {
+  if (view === 'pairs') return Object.fromEntries([splitPair(name)]);
+  return view === 'metrics' ? { __name__: name } : {};
+}
+
+function EntryDetails({ view, name, lengthMs }: { view: View; name: string; lengthMs: number }) {
+  if (view === 'metrics') return <MetricDetails metric={name} lengthMs={lengthMs} />;
+  const [label, value] = view === 'pairs' ? splitPair(name) : [name];
+  return <LabelDetails label={label} value={value} lengthMs={lengthMs} />;
 }
 
 const HEADS: Record<View, { value: string; name: string }> = {

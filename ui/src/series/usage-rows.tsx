@@ -18,12 +18,12 @@ const YOUNG_MS = 7 * 86400e3;
 /** The largest metrics, sorted by what could be saved. Uses that are older than `lengthMs` do not count. */
 export function UsageRows({ lengthMs, filter }: { lengthMs?: number; filter: string }) {
   const [since] = useState(lengthMs && (Date.now() - lengthMs) / 1000);
-  const { response, error } = useApi<Usage>('status/usage', { params: { limit: METRICS_MAX, since } });
+  const { response, error } = useApi<Usage>('status/usage', { params: { limit: METRICS_MAX, since }, kind: 'costly' });
   const isNarrow = useNarrowScreen();
   if (!response) return error ? <Failure error={error} subject="usage" /> : <p class="hint">Counting …</p>;
   const usage = response.data;
   const matches = textFilter(filter);
-  const shown = usage.metrics.filter(({ name }) => matches(name));
+  const shown = usage.metrics.filter((metric) => matches([finding(metric)], { __name__: metric.name }));
   const isYoung = Date.now() - usage.since < YOUNG_MS;
   return (
     <>
@@ -45,6 +45,7 @@ export function UsageRows({ lengthMs, filter }: { lengthMs?: number; filter: str
       )}
       <Rows
         name="What could be saved"
+        parameter="open_row"
         rows={shown}
         columns={isNarrow ? [SAVES, METRIC] : [SAVES, ...SIZES, METRIC, ...USE]}
         keyOf={({ name }) => name}

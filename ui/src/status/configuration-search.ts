@@ -1,3 +1,5 @@
+import { textFilter } from '../components/text-filter';
+
 export interface Line {
   /** From 1. */
   number: number;
@@ -6,14 +8,17 @@ export interface Line {
 }
 
 const ITEM = /^\s*- /;
+const SETTING = /^[\s-]*([\w.]+): ["']?(.*?)["']?$/;
 
-/** The lines of a YAML file that contain `search`, below the lines that they belong to. All lines without a search. */
+/** The lines of a YAML file that match the filter `search`, below the lines that they belong to. All lines without a search. */
 export function findLines(lines: string[], search: string): Line[] {
-  const wanted = search.toLowerCase();
+  const wanted = search.trim();
+  const matches = textFilter(search);
   const hits = new Set<number>();
   const parents = new Set<number>();
   lines.forEach((line, index) => {
-    if (!wanted || !line.toLowerCase().includes(wanted)) return;
+    const [, key, value] = line.match(SETTING) ?? [];
+    if (!wanted || !matches([line], key ? { [key]: value } : {})) return;
     hits.add(index);
     for (const parent of parentsOf(lines, index)) parents.add(parent);
   });

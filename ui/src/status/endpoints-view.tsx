@@ -5,7 +5,7 @@ import { useNarrowScreen } from '../components/narrow-screen';
 import { Note } from '../components/note';
 import { Rows, type Column } from '../components/rows';
 import { State, type Tone } from '../components/state';
-import { searchableLabels, textFilter } from '../components/text-filter';
+import { textFilter } from '../components/text-filter';
 import { formatBytes, formatCount, formatInteger } from '../format/number';
 import { formatDateTime } from '../format/time';
 
@@ -59,13 +59,16 @@ export function EndpointsView({ endpoints, filter }: { endpoints: Endpoint[]; fi
     );
   }
   const matches = textFilter(filter);
-  const rows = endpoints.filter((endpoint) => matches(searchText(endpoint)));
+  const rows = endpoints.filter(({ name, kind, health, group, lastError, labelSets }) =>
+    matches([name, group, lastError], { state: health, kind }, ...labelSets),
+  );
   if (!rows.length) return <p class="hint">No endpoint matches “{filter}”.</p>;
   const errors = endpoints.some(({ lastError }) => lastError) ? [ERROR] : [];
   return (
     <>
       <Rows
         name="Endpoints"
+        parameter="open_row"
         unit="endpoints"
         rows={rows}
         columns={isNarrow ? [HEALTH, NAME] : [HEALTH, NAME, KIND, LABELS, TIME, ...errors]}
@@ -75,10 +78,6 @@ export function EndpointsView({ endpoints, filter }: { endpoints: Endpoint[]; fi
       <p class="hint">As this process sees them. Each querier has its own list.</p>
     </>
   );
-}
-
-function searchText({ name, kind, health, group, lastError, labelSets }: Endpoint): string {
-  return [name, kind, health, group, lastError, ...labelSets.map(searchableLabels)].join(' ');
 }
 
 function EndpointDetails({ endpoint }: { endpoint: Endpoint }) {

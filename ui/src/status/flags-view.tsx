@@ -13,7 +13,7 @@ export function FlagsView({ filter }: { filter: string }) {
   if (!response) return error ? <Failure error={error} subject="flags" /> : null;
   const matches = textFilter(filter);
   const flags = Object.entries(response.data)
-    .filter(([name, value]) => matches(`--${name}=${value}`))
+    .filter(([name, value]) => matches([`--${name}=${value}`], { [name]: value, [`--${name}`]: value }))
     .map(([name, value]): Flag => [name, value, given.includes(name)])
     .sort(([, , a], [, , b]) => Number(b) - Number(a));
   return (

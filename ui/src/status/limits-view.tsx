@@ -51,14 +51,12 @@ interface Limits {
   tenants?: TenantLimits[];
 }
 
-const REFRESH_MS = 10e3;
-
 /** Where the alerts of the mixin begin. */
 const NEARLY_FULL = 0.8;
 
 /** The limits of tenants, and for an operator the budgets of the process. */
 export function LimitsView({ filter }: { filter: string }) {
-  const { response, error } = useApi<Limits>('status/limits', { everyMs: REFRESH_MS });
+  const { response, error } = useApi<Limits>('status/limits');
   if (!response) return error ? <Failure error={error} subject="limits" /> : null;
   const { tenants, budgets = [] } = response.data;
   const matches = textFilter(filter);
@@ -68,7 +66,7 @@ export function LimitsView({ filter }: { filter: string }) {
       {tenants && <Tenants tenants={tenants} filter={filter} />}
       {budgets.length > 0 && (
         <dl class="pairs">
-          <MemoryBudgets budgets={budgets.filter(({ name }) => matches(name))} />
+          <MemoryBudgets budgets={budgets.filter(({ name }) => matches([name, name.replace('_', ' ')]))} />
         </dl>
       )}
     </>
@@ -77,7 +75,7 @@ export function LimitsView({ filter }: { filter: string }) {
 
 /** Only operators see homes, because other tenants fill them too. */
 function TenantRowsWithHomes({ tenants, filter }: { tenants: TenantLimits[]; filter: string }) {
-  const homes = useApi<ClusterStatus>('status/cluster', { everyMs: REFRESH_MS }).response?.data.homes;
+  const homes = useApi<ClusterStatus>('status/cluster').response?.data.homes;
   const withHomes = useMemo(() => {
     if (!homes?.length) return tenants;
     const byTenant = new Map(homes.map((home) => [home.tenant, home]));
@@ -91,13 +89,19 @@ function TenantRows({ tenants, filter }: { tenants: TenantLimits[]; filter: stri
   const isNarrow = useNarrowScreen();
   const all = useMemo(() => tenants.toSorted(byUrgency), [tenants]);
   const matches = textFilter(filter);
-  const rows = all.filter(({ tenant, refused }) => matches([tenant, ...refused.map(({ metric }) => metric)].join(' ')));
+  const rows = all.filter((limits) =>
+    matches(
+      limits.refused.map(({ metric }) => metric),
+      { tenant: limits.tenant, state: stateOf(limits).word },
+    ),
+  );
   if (!rows.length) return <p class="hint">{filter ? `No tenant matches “${filter}”.` : 'No tenant is known.'}</p>;
   if (all.length === 1) return <LimitDetails limits={all[0]} />;
   const wide = [STATE, TENANT, SERIES, SERIES_BAR, ...(all[0].home ? [HOME] : []), EXEMPLARS, METADATA, RETENTION];
   return (
     <Rows
       name="Limits"
+      parameter="open_row"
       unit="tenants"
       rows={rows}
       columns={isNarrow ? [STATE, NARROW_TENANT] : wide}

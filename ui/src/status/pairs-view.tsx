@@ -36,7 +36,9 @@ export function PairsView({ pairs: { response, error }, filter }: { pairs: Loade
   const hasTenants = session.value?.hasTenants;
   const matches = textFilter(filter);
   const rows = response.data.pairs
-    .filter(({ tenant, cluster, replica }) => matches(`${hasTenants ? tenant : ''} ${cluster} ${replica}`))
+    .filter(({ tenant, cluster, replica }) =>
+      matches([], { cluster, pair: cluster, replica }, hasTenants ? { tenant } : {}),
+    )
     .sort((a, b) => Date.parse(b.since) - Date.parse(a.since));
   if (!rows.length) return <p class="hint">No pair matches “{filter}”.</p>;
   const names = !hasTenants ? [CLUSTER] : isNarrow ? [CLUSTER_OF_TENANT] : [TENANT, CLUSTER];

@@ -58,7 +58,14 @@ export function QueriesView({ filter }: { filter: string }) {
   if (!response) return error ? <Failure error={error} subject="list of queries" /> : null;
 
   const matches = textFilter(filter);
-  const shown = <T extends Query>(list: T[]) => list.filter(({ query, tenant = '' }) => matches(`${tenant} ${query}`));
+  const shown = <T extends Query>(list: T[]) =>
+    list.filter(({ query, client, userAgent, node, tenant, dashboard, panel }) =>
+      matches([query, client, userAgent, node], {
+        ...(tenant && { tenant }),
+        ...(dashboard && { dashboard }),
+        ...(panel && { panel }),
+      }),
+    );
   const { hasTenants, isOperator, chosen } = session.value!;
   const names = hasTenants && (isOperator || chosen.length > 1) ? [TENANT, QUERY] : [QUERY];
   const running = shown(response.data.running);
@@ -72,11 +79,12 @@ export function QueriesView({ filter }: { filter: string }) {
       </button>
     ),
   };
-  const ranking = (name: string, list: Totals[]) => (
+  const ranking = (name: string, parameter: string, list: Totals[]) => (
     <>
       <h2>{name}</h2>
       <Rows
         name={name}
+        parameter={parameter}
         rows={shown(list)}
         columns={isNarrow ? [COUNT, LONGEST, QUERY] : [COUNT, LONGEST, TOTAL, RANGE, ...names]}
         keyOf={({ query, tenant }) => `${tenant} ${query}`}
@@ -104,8 +112,8 @@ export function QueriesView({ filter }: { filter: string }) {
       ) : (
         <p class="hint">{filter ? `No running query matches “${filter}”.` : 'No query is running.'}</p>
       )}
-      {ranking('Slowest', response.data.slowest)}
-      {ranking('Most frequent', response.data.frequent)}
+      {ranking('Slowest', 'open_slowest', response.data.slowest)}
+      {ranking('Most frequent', 'open_frequent', response.data.frequent)}
       <p class="hint">API queries since each querier started, excluding the web UI’s automatic queries.</p>
     </>
   );

@@ -59,7 +59,8 @@ export function RemovalsView({
   filter: string;
 }) {
   const columns = useNarrowScreen() ? NARROW_COLUMNS : COLUMNS;
-  if (error?.status === 404) return <p class="hint">This process removes no blocks. Open the web UI of a compactor.</p>;
+  if (!response && error?.status === 404)
+    return <p class="hint">This process removes no blocks. Open the web UI of a compactor.</p>;
   if (!response) return error ? <Failure error={error} subject="list of removals" /> : null;
   const { delay, announced, announcedCount, removed, deletions } = response.data;
   const matches = textFilter(filter);
@@ -67,11 +68,19 @@ export function RemovalsView({
     ...announced.map((one) => removalRow(one, 'goes')),
     ...deletions.map(deletionRow),
     ...removed.map((one) => removalRow(one, 'removed')).reverse(),
-  ].filter(({ key, what, state }) => matches([key, ...what, ...state].join(' ')));
+  ].filter(({ key, what, state }) => matches([key, ...what, ...state]));
   return (
     <>
       {rows.length ? (
-        <Rows name="Removals" unit="removals" rows={rows} columns={columns} keyOf={({ key }) => key} detail={detail} />
+        <Rows
+          name="Removals"
+          parameter="open_row"
+          unit="removals"
+          rows={rows}
+          columns={columns}
+          keyOf={({ key }) => key}
+          detail={detail}
+        />
       ) : (
         <p class="hint">{filter ? `No removal matches “${filter}”.` : 'No removal is announced.'}</p>
       )}

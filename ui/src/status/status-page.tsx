@@ -23,8 +23,6 @@ import { ServerFacts, type BuildInfo, type RuntimeInfo } from './server-facts';
 import { useView, ViewTools, type View } from './status-views';
 import { TenantStatus } from './tenant-status';
 
-const REFRESH_MS = 15e3;
-
 export function StatusPage() {
   const { isOperator, chosen } = session.value!;
   return isOperator ? <ServerStatus /> : <TenantStatus chosen={chosen} />;
@@ -35,10 +33,10 @@ function ServerStatus() {
   const { view, filter } = useView();
   const { answersQueries } = useObservable(serverHealth);
   const build = useApi<BuildInfo>('status/buildinfo');
-  const runtime = useApi<RuntimeInfo>('status/runtimeinfo', { everyMs: REFRESH_MS });
-  const stores = useApi<Stores>('stores', { everyMs: answersQueries ? REFRESH_MS : undefined });
-  const pairs = useApi<Pairs>('status/pairs', { everyMs: answersQueries ? REFRESH_MS : undefined });
-  const removals = useApi<Removals>('status/removals', { everyMs: view === 'removals' ? REFRESH_MS : undefined });
+  const runtime = useApi<RuntimeInfo>('status/runtimeinfo');
+  const stores = useApi<Stores>('stores');
+  const pairs = useApi<Pairs>('status/pairs');
+  const removals = useApi<Removals>('status/removals');
   const list = useObservable(problems);
   if (!runtime.response) {
     return runtime.error ? <Failure error={runtime.error} subject="status" /> : <div class="blank" />;
@@ -81,7 +79,9 @@ function ServerStatus() {
       {view === 'pairs' && <PairsView pairs={pairs} filter={filter} />}
       {view === 'removals' && <RemovalsView removals={removals} filter={filter} />}
       {view === 'queries' && <QueriesView filter={filter} />}
-      {view === 'endpoints' && stores.error && <Failure error={stores.error} subject="list of endpoints" />}
+      {view === 'endpoints' && !stores.response && stores.error && (
+        <Failure error={stores.error} subject="list of endpoints" />
+      )}
       {view === 'endpoints' && stores.response && <EndpointsView endpoints={endpoints} filter={filter} />}
       {view === 'config' && <ConfigurationView filter={filter} />}
       {view === 'flags' && <FlagsView filter={filter} />}

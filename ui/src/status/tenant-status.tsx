@@ -8,8 +8,6 @@ import { pairsOption, PairsView, type Pairs } from './pairs-view';
 import { QueriesView } from './queries-view';
 import { useView, ViewTools, type View } from './status-views';
 
-const REFRESH_MS = 15e3;
-
 const OF_OPERATORS: Partial<Record<View, string>> = {
   config: 'The configuration is',
   flags: 'Flags are',
@@ -20,7 +18,7 @@ const OF_OPERATORS: Partial<Record<View, string>> = {
 export function TenantStatus({ chosen }: { chosen: string[] }) {
   const { view: named, filter } = useView();
   const view = named === 'queries' || named === 'pairs' ? named : 'limits';
-  const pairs = useApi<Pairs>('status/pairs', { everyMs: REFRESH_MS });
+  const pairs = useApi<Pairs>('status/pairs');
   return (
     <>
       {OF_OPERATORS[named] && <Note>{OF_OPERATORS[named]} for operators.</Note>}

@@ -1,10 +1,12 @@
 import { useEffect, useState } from 'preact/hooks';
 import { useApi } from '../api/use-api';
+import { setParameter, useSearch } from '../app/address';
 import { Failure } from '../components/failure';
 import { LabelList } from '../components/label-list';
 import { useNarrowScreen } from '../components/narrow-screen';
 import { Note } from '../components/note';
 import { Rows, type Column } from '../components/rows';
+import { parseFilter } from '../components/text-filter';
 import { formatInteger } from '../format/number';
 import { Relabeling } from './relabeling';
 import type { DroppedTarget, TargetsResponse } from './targets-response';
@@ -19,20 +21,30 @@ const poolOf = ({ scrapePool, discoveredLabels }: DroppedTarget) => scrapePool ?
 /** `total` is more than can be listed if the configuration limits the list. */
 export function DroppedTargets({ filter, total }: { filter: string; total: number }) {
   const isNarrow = useNarrowScreen();
-  const [{ search, offset }, setPage] = useState({ search: filter, offset: 0 });
+  const [search, setSearch] = useState(filter);
   useEffect(() => {
-    if (filter === search) return;
-    const timer = setTimeout(() => setPage({ search: filter, offset: 0 }), SEARCH_DELAY_MS);
+    const timer = setTimeout(() => setSearch(filter), SEARCH_DELAY_MS);
     return () => clearTimeout(timer);
-  }, [filter, search]);
-  const { response, error } = useApi<TargetsResponse>('targets', {
-    params: { state: 'dropped', droppedSearch: search, droppedOffset: offset, droppedLimit: PAGE_SIZE },
+  }, [filter]);
+  const offset = Math.max(0, parseInt(useSearch().get('offset') ?? '') || 0);
+  const terms = parseFilter(search);
+  // The jobs of a request share a size limit, so one job alone lists more.
+  const job = terms.find(([label, test, , isNegated]) => label === 'job' && test === 'equal' && !isNegated)?.[2];
+  const { value, previous, error } = useApi<TargetsResponse>('targets', {
+    kind: 'costly',
+    params: {
+      state: 'dropped',
+      scrapePool: job,
+      droppedFilter: terms.length ? JSON.stringify(terms) : undefined,
+      droppedOffset: offset,
+      droppedLimit: PAGE_SIZE,
+    },
   });
+  const response = value ?? previous;
   if (!total) return <Note>Relabeling dropped no target that was discovered.</Note>;
-  if (error) return <Failure error={error} subject="dropped targets" />;
-  if (!response) return <div class="blank" />;
+  if (!response) return error ? <Failure error={error} subject="dropped targets" /> : <div class="blank" />;
   const { droppedTargets, droppedMatches = droppedTargets.length } = response.data;
-  const turnTo = (next: number) => setPage({ search, offset: next });
+  const turnTo = (next: number) => setParameter('offset', next > 0 ? String(next) : undefined);
   return (
     <>
       {!search && total > droppedMatches && (
@@ -57,13 +69,14 @@ export function DroppedTargets({ filter, total }: { filter: string; total: numbe
       )}
       <Rows
         name="Dropped targets"
+        parameter="open_target"
         rows={droppedTargets}
         columns={isNarrow ? [JOB, ADDRESS] : [JOB, ADDRESS, LABELS]}
         keyOf={(target) => JSON.stringify(target)}
         unit="targets"
         detail={(target) => <Relabeling pool={poolOf(target)} discovered={target.discoveredLabels} />}
       />
-      {search && !droppedMatches && <Note>No dropped target matches “{search}”.</Note>}
+      {value && search && !droppedMatches && <Note>No dropped target matches “{search}”.</Note>}
     </>
   );
 }

@@ -1,5 +1,6 @@
 import { link } from '../app/address';
 import { Note } from '../components/note';
+import { labelFilter } from '../components/text-filter';
 import { formatCount, formatInteger } from '../format/number';
 import { TargetRows } from './target-rows';
 import { countRefused, isDown, type JobStatus, type Target } from './targets-response';
@@ -28,7 +29,7 @@ export function JobDetails({ job: { name, targets, droppedCount, status } }: { j
         {status &&
           `Discovery has found ${formatCount(status.found, 'target')}${status.isDiscovering ? ' so far' : ''}. `}
         {droppedCount > 0 && (
-          <a href={link('targets', { show: 'dropped', search: name })}>
+          <a href={link('targets', { show: 'dropped', search: labelFilter({ job: name }) })}>
             Relabeling has dropped {formatInteger(droppedCount)}.
           </a>
         )}

@@ -50,6 +50,7 @@ export function JobsView({ targets, jobs }: { targets: Target[]; jobs: Job[] }) 
           <h2>Why</h2>
           <Rows
             name="Causes"
+            parameter="open_cause"
             rows={causes}
             columns={isNarrow ? causeColumns(isNarrow) : [...causeColumns(isNarrow), CAUSE_JOBS]}
             keyOf={({ name }) => name}
@@ -66,6 +67,7 @@ export function JobsView({ targets, jobs }: { targets: Target[]; jobs: Job[] }) 
       <h2>Jobs</h2>
       <Rows
         name="Jobs"
+        parameter="open_job"
         rows={jobs}
         columns={isNarrow ? jobColumns(isNarrow) : [...jobColumns(isNarrow), ...WIDE_JOB_COLUMNS]}
         keyOf={({ name }) => name}

@@ -1,5 +1,4 @@
-import { useEffect, useState } from 'preact/hooks';
-import { request } from '../api/request';
+import { useState } from 'preact/hooks';
 import type { Labels } from '../api/types';
 import { useApi } from '../api/use-api';
 import { Failure } from '../components/failure';
@@ -33,18 +32,11 @@ export function ActiveTargetRelabeling({ target }: { target: Target }) {
 
 /** The list of targets comes without discovered labels, which are most of its size. */
 function DiscoveredTarget({ target }: { target: Target }) {
-  const [discovered, setDiscovered] = useState(target.discoveredLabels);
-  useEffect(() => {
-    if (discovered) return;
-    request<TargetsResponse>('targets', { state: 'active', scrapePool: target.scrapePool }).then(
-      ({ data }) => {
-        const key = keyOfTarget(target);
-        const whole = data.activeTargets.find((candidate) => keyOfTarget(candidate) === key);
-        setDiscovered(whole?.discoveredLabels);
-      },
-      () => {}, // the banner of the page says that the server does not answer
-    );
-  }, []);
+  const params = { state: 'active', scrapePool: target.scrapePool };
+  const { response, error } = useApi<TargetsResponse>('targets', { params, kind: 'costly' });
+  if (!response) return error ? <Failure error={error} subject="discovered labels" /> : null;
+  const key = keyOfTarget(target);
+  const discovered = response.data.activeTargets.find((other) => keyOfTarget(other) === key)?.discoveredLabels;
   return discovered ? <Relabeling pool={target.scrapePool} discovered={discovered} /> : null;
 }
 
@@ -57,14 +49,19 @@ export function Relabeling({ pool, discovered }: { pool: string; discovered: Lab
     <>
       <p class="quiet">Discovered labels</p>
       <LabelList labels={discovered} />
-      {error && <Failure error={error} subject="relabeling steps" />}
+      {error && !steps && <Failure error={error} subject="relabeling steps" />}
       {steps && !steps.length && <p class="quiet">The job has no relabeling rules.</p>}
       {steps && steps.length > 0 && (
         <ol>
           {steps.map((step, index) => (
             <li key={index}>
               <code>{describeRule(step.rule)}</code>{' '}
-              <Changes step={step} before={index ? steps[index - 1].output : discovered} />
+              {/* The API also has `keep: false` for all rules after the one that drops the target. */}
+              {index > 0 && !steps[index - 1].keep ? (
+                <span class="quiet">not reached</span>
+              ) : (
+                <Changes step={step} before={index ? steps[index - 1].output : discovered} />
+              )}
             </li>
           ))}
         </ol>

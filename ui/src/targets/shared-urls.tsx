@@ -36,6 +36,7 @@ export function SharedUrls({ targets }: { targets: Target[] }) {
       </Note>
       <Rows
         name="Jobs with the same URLs"
+        parameter="open_jobs"
         rows={overlaps}
         columns={COLUMNS}
         keyOf={({ jobs }) => JSON.stringify(jobs)}

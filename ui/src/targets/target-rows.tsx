@@ -19,6 +19,7 @@ export function TargetRows({ targets, showsJob = false }: TargetRowsProps) {
   return (
     <Rows
       name="Targets"
+      parameter="open_target"
       rows={targets}
       columns={isNarrow ? [STATE, INSTANCE_AND_CAUSE, SCRAPED] : wideColumns(showsJob)}
       keyOf={keyOfTarget}

@@ -1,18 +1,20 @@
 import { useMemo } from 'preact/hooks';
 import { address, link, pageOf, replaceAddress, useSearch } from '../app/address';
 import { useApi } from '../api/use-api';
+import { useBadgeCount } from '../app/badge-counts';
 import { Choice } from '../components/choice';
 import { Failure } from '../components/failure';
 import { FilterField } from '../components/filter-field';
 import { Headline } from '../components/headline';
 import { Note } from '../components/note';
-import { searchableLabels, textFilter } from '../components/text-filter';
+import { labelFilter, textFilter } from '../components/text-filter';
 import { formatCount, formatInteger } from '../format/number';
 import { useMayBeBlind } from '../problems/problems';
 import { session } from '../tenants/session';
 import { DroppedTargets } from './dropped-targets';
 import type { Job } from './job-details';
 import { causesOf, jobsOf, JobsView } from './jobs-view';
+import { causeOf } from './scrape-error';
 import { TargetRows } from './target-rows';
 import {
   countRefused,
@@ -25,22 +27,20 @@ import {
 
 type View = 'jobs' | 'down' | 'all' | 'dropped';
 
-const REFRESH_MS = 15e3;
-
 /** Which targets are down, and why. */
 export function TargetsPage() {
   const { view, filter } = readAddress(useSearch());
   const { response, error } = useApi<TargetsResponse>('targets', {
-    everyMs: REFRESH_MS,
     params: { state: 'active', discoveredLabels: 'false', details: 'true' },
   });
   const targets = useMemo(() => filterTargets(response?.data.activeTargets ?? [], filter), [response, filter]);
   const jobs = useMemo(() => (response ? jobsOf(response.data) : []), [response]);
   const mayBeBlind = useMayBeBlind(response?.warnings);
+  useBadgeCount('targets', response?.data.activeTargets.filter(isDown).length);
   if (!response) return error ? <Failure error={error} subject="targets" /> : <div class="blank" />;
 
   const all = response.data.activeTargets;
-  const downCount = all.filter(isDown).length;
+  const downCount = targets.filter(isDown).length;
   const droppedCount = countDropped(response.data);
   const covering = describeCovering(all);
   const shown = view === 'down' ? targets.filter(isDown) : targets;
@@ -57,7 +57,7 @@ export function TargetsPage() {
           options={[
             { id: 'jobs', label: 'Jobs', count: jobs.length },
             { id: 'down', label: 'Down', count: downCount, tone: downCount ? 'bad' : undefined },
-            { id: 'all', label: 'All', count: all.length },
+            { id: 'all', label: 'All', count: targets.length },
             { id: 'dropped', label: 'Dropped', count: droppedCount || undefined },
           ]}
           onChange={show}
@@ -82,7 +82,8 @@ export function TargetsPage() {
 
 /** Also reads the addresses of Prometheus: `service-discovery`, `pool`, `scrapePool` and `health=down`. */
 function readAddress(search: URLSearchParams): { view: View; filter: string } {
-  const filter = search.get('search') ?? search.get('pool') ?? search.get('scrapePool') ?? '';
+  const job = search.get('pool') ?? search.get('scrapePool');
+  const filter = [job && labelFilter({ job }), search.get('search')].filter(Boolean).join(' ');
   const show = search.get('show');
   if (pageOf(address.value) === 'service-discovery') return { view: 'dropped', filter };
   if (show === 'down' || show === 'all' || show === 'dropped') return { view: show, filter };
@@ -98,9 +99,11 @@ function writeAddress(view: View, filter: string): void {
 function filterTargets(targets: Target[], filter: string): Target[] {
   if (!filter) return targets;
   const matches = textFilter(filter);
-  return targets.filter(({ scrapePool, scrapeUrl, lastError, labels }) =>
-    matches([scrapePool, scrapeUrl, lastError, searchableLabels(labels)].join(' ')),
-  );
+  return targets.filter((target) => {
+    const { scrapePool, scrapeUrl, lastError, labels, health } = target;
+    const state = health === 'unknown' ? 'pending' : health;
+    return matches([scrapeUrl, lastError, lastError && causeOf(target).name], labels, { job: scrapePool, state });
+  });
 }
 
 /** 0 also where the server was asked for active targets and says nothing of the others. */

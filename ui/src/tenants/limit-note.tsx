@@ -10,11 +10,9 @@ interface TenantLimits {
   refused: unknown[];
 }
 
-const REFRESH_MS = 15e3;
-
 /** Tells a tenant that its new series are refused. Only operators see the problems of the server. */
 export function LimitNote() {
-  const { response } = useApi<{ tenants?: TenantLimits[] }>('status/limits', { everyMs: REFRESH_MS });
+  const { response } = useApi<{ tenants?: TenantLimits[] }>('status/limits');
   const full = response?.data.tenants?.find(
     ({ series, seriesLimit, refused }) => refused.length > 0 || (seriesLimit > 0 && series >= seriesLimit),
   );

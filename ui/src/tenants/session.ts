@@ -1,11 +1,13 @@
 // Who uses the page, and for which tenants. Both hold until the page is loaded again: another tenant or token loads it,
 // so that no cache, pending request or component can keep data of the previous one.
 import { headersFor, setCredentials, type Credentials } from '../api/credentials';
+import { poll, type PollState } from '../api/poll';
 import { ApiError, readEnvelope, send } from '../api/request';
 import { keepTenantsInAddress, tenantsOf } from '../app/address';
 import { Observable } from '../app/observable';
 import {
   chooseTenants,
+  describeDenial,
   isAllTenants,
   parseTenants,
   readableTenants,
@@ -28,7 +30,6 @@ export interface Session extends Credentials {
 }
 
 const ASK_EVERY_MS = 15e3;
-const ASK_AGAIN_MS = 1e3;
 
 const WITHOUT_TENANTS: Session = { hasTenants: false, isOperator: true, readable: [], chosen: [], isDefault: true };
 
@@ -39,42 +40,45 @@ export const session = new Observable<Session | undefined>(undefined);
 export const sessionError = new Observable<ApiError | undefined>(undefined);
 
 /** Asks until the server refuses, so that the page notices new tenants and a revoked token. */
-export async function watchSession(): Promise<void> {
+export function watchSession(): void {
   const token = readToken();
   // The browser's Back button can restore a page that had another token.
   addEventListener('pageshow', () => readToken() !== token && location.reload());
-  for (;;) {
-    const named = parseTenants(tenantsOf(location.search));
-    let pauseMs = ASK_EVERY_MS;
-    try {
-      const next = await readSession(token, named);
-      adopt(next);
-      if (next.refusal) return;
-    } catch (error) {
-      const failure = error instanceof ApiError ? error : new ApiError('unreachable', 'Narthex is not responding.');
-      if (failure.passes) pauseMs = ASK_AGAIN_MS;
+  const named = () => parseTenants(tenantsOf(location.search));
+  const onState = ({ value, error }: PollState<Session>) => {
+    if (error) {
       // The pages show what works of a server that is starting or broken, unless they might show the wrong tenant.
-      if (!session.value && !token && !named.length) adopt(WITHOUT_TENANTS);
-      sessionError.set(failure);
+      if (!session.value && !token && !named().length) adopt(WITHOUT_TENANTS);
+      sessionError.set(error);
+    } else if (value) {
+      adopt(value);
+      if (value.refusal) stop();
     }
-    await new Promise((resolve) => setTimeout(resolve, pauseMs));
-  }
+  };
+  const { stop } = poll((signal) => readSession(token, named(), signal), onState, {
+    kind: 'probe',
+    everyMs: ASK_EVERY_MS,
+  });
 }
 
 /** What a client without credentials may do with the default tenant. */
 const DEFAULT_RIGHTS = ['read', 'write', 'rules', 'admin', 'upload', 'backup'];
 
-export async function readTenantsStatus(token?: string, tenantHeader?: string): Promise<TenantsStatus> {
+export async function readTenantsStatus(
+  token?: string,
+  tenantHeader?: string,
+  signal?: AbortSignal,
+): Promise<TenantsStatus> {
   const headers = headersFor('status/tenants', { token, tenantHeader, isOperator: false });
-  const response = await send('api/v1/status/tenants', { headers, cache: 'no-store' });
+  const response = await send('api/v1/status/tenants', { headers, signal, cache: 'no-store' });
   const { data } = await readEnvelope<TenantsStatus & { anonymous?: boolean }>(response);
   return data.anonymous ? { ...data, tenants: [{ name: data.default, rights: DEFAULT_RIGHTS }] } : data;
 }
 
-async function readSession(token: string | undefined, named: string[]): Promise<Session> {
+async function readSession(token: string | undefined, named: string[], signal: AbortSignal): Promise<Session> {
   let known: Session = { hasTenants: true, isOperator: false, token, readable: [], chosen: named, isDefault: false };
   try {
-    const status = await readTenantsStatus(token);
+    const status = await readTenantsStatus(token, undefined, signal);
     if (!status.enabled) return WITHOUT_TENANTS;
     const readable = readableTenants(status);
     const chosen = chooseTenants(status, named);
@@ -91,11 +95,15 @@ async function readSession(token: string | undefined, named: string[]): Promise<
     };
     // An operator's list is complete. For others, the server may refuse the header, or a gateway may replace it.
     const isDecided = status.operator || isAllTenants(chosen) || chosen.join('|') === readable.join('|');
-    return { ...known, refusal: refusalOf(isDecided ? status : await readTenantsStatus(token, tenantHeader), chosen) };
+    const forChosen = isDecided ? status : await readTenantsStatus(token, tenantHeader, signal);
+    return { ...known, refusal: refusalOf(forChosen, chosen) };
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     if (error.kind === 'missing') return WITHOUT_TENANTS;
-    if (error.isFinal || (token && error.status === 401)) return { ...known, refusal: error.message };
+    if (error.isFinal || (token && error.status === 401)) {
+      // Only the second request names tenants.
+      return { ...known, refusal: known.tenantHeader ? describeDenial(error.status, known) : error.message };
+    }
     throw error;
   }
 }

@@ -58,7 +58,8 @@ async function signInWithToken(token: string, { chosen }: Session): Promise<stri
  * the one that asked for it, so that one lies at the top.
  */
 async function signInWithPassword(): Promise<string> {
-  await send('metrics', { cache: 'no-store' });
+  // No timeout: the request waits for the user.
+  await send('metrics', { cache: 'no-store', signal: new AbortController().signal });
   if (!(await readTenantsStatus()).operator) {
     return 'The server has not accepted you as an operator. Operators are the users of --web.config.file, and the holders of operator_tokens.';
   }

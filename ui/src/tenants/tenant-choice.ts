@@ -65,3 +65,13 @@ export function refusalOf(status: TenantsStatus, chosen: string[]): string | und
   const exists = status.tenants.some(({ name }) => name === refused);
   return exists ? `The tenant ${refused} needs a token.` : `The tenant ${refused} is not in the tenants file.`;
 }
+
+/** Why the server has responded with `status` to a request that names the chosen tenants. */
+export function describeDenial(status: number, { chosen, token }: { chosen: string[]; token?: string }): string {
+  if (chosen.length > CHOSEN_MAX) return `A query reads at most ${CHOSEN_MAX} tenants.`;
+  const names = chosen.join(', ');
+  const tenants = `${chosen.length > 1 ? 'all of the tenants' : 'the tenant'} ${names}`;
+  if (status === 400) return `This link has an invalid tenant name: ${names}.`;
+  if (token) return `The token of this tab cannot read ${tenants}.`;
+  return status === 401 ? `You need a token to read ${tenants}.` : `The server does not know ${tenants}.`;
+}

@@ -14,7 +14,8 @@ export function TenantList({ session, onUnchanged }: { session: Session; onUncha
   const chosen = session.chosen.filter((name) => readable.includes(name));
   const [filter, setFilter] = useState('');
   const [ticked, setTicked] = useState(chosen);
-  const matching = [...new Set([...chosen, ...readable])].filter(textFilter(filter));
+  const matches = textFilter(filter);
+  const matching = [...new Set([...chosen, ...readable])].filter((name) => matches([name]));
   const isFull = ticked.length >= CHOSEN_MAX;
 
   const toggle = (name: string) =>

@@ -10,14 +10,17 @@ const NODES = ['ruler-1', 'ingester-1', 'ingester-2', 'ingester-3', 'store-1', '
 export class Cluster {
   folder = mkdtempSync(join(tmpdir(), 'narthex-page-'));
   processes = new Map();
+  /** Of the web UI of each node. */
+  urls = new Map();
 
-  /** `flags` has more flags for the nodes of a role. */
-  static async start({ configuration, flags = {} }) {
+  /** `flags` has more flags for the nodes of a role, and as `all` for every node. */
+  static async start({ configuration, files = {}, flags = {} }) {
     const cluster = new Cluster();
     const directory = join(cluster.folder, 'bucket');
     mkdirSync(directory);
     writeFileSync(join(cluster.folder, 'bucket.yml'), JSON.stringify({ type: 'FILESYSTEM', config: { directory } }));
     writeFileSync(join(cluster.folder, 'prometheus.yml'), configuration);
+    for (const [name, text] of Object.entries(files)) writeFileSync(join(cluster.folder, name), text);
     const addresses = (await freePorts(2 * NODES.length)).map((port) => `127.0.0.1:${port}`);
     for (const [index, name] of NODES.entries()) {
       const [role, number] = name.split('-');
@@ -31,8 +34,10 @@ export class Cluster {
         `--grpc.listen-address=${grpc}`,
         `--storage.path=${name}`,
         ...(['ingester', 'store'].includes(role) ? ['--objstore.config-file=bucket.yml'] : []),
+        ...(flags.all ?? []),
         ...(flags[role] ?? []),
       ]);
+      cluster.urls.set(name, `http://${web}/`);
       if (role === 'querier') cluster.url = `http://${web}/`;
     }
     return cluster;

@@ -17,12 +17,16 @@ export function findBinary() {
 }
 
 export class Narthex {
-  /** `configuration(port)` gives the text of prometheus.yml; `files` are written beside it; `headers` are an operator's. */
-  static async start({ configuration, files = {}, flags = [], headers }) {
+  /**
+   * `configuration(port)` gives the text of prometheus.yml; `files` are written beside it; `headers` are an operator's.
+   * `prepare(folder)` runs before the start.
+   */
+  static async start({ configuration, files = {}, flags = [], headers, prepare }) {
     const [port] = await freePorts(1);
     const folder = mkdtempSync(join(tmpdir(), 'narthex-page-'));
     for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text);
     writeFileSync(join(folder, 'prometheus.yml'), configuration(port));
+    await prepare?.(folder);
     const narthex = new Narthex(port, folder, flags, headers);
     await narthex.launch();
     await narthex.servePage();

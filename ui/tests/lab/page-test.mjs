@@ -26,8 +26,11 @@ export function describePage(start, stop) {
       const page = await context.newPage();
       page.setDefaultTimeout(20_000);
       const complaints = watch(page);
-      await run(page, server);
-      await context.close();
+      try {
+        await run(page, server);
+      } finally {
+        await context.close();
+      }
       assert.deepEqual(complaints, []);
     });
 }
@@ -66,6 +69,21 @@ export async function seeGraph(page, count = 1) {
 
 export async function isWiderThanScreen(page) {
   return page.evaluate(() => document.documentElement.scrollWidth > innerWidth);
+}
+
+export async function hasResult({ api }, expression) {
+  const response = await fetch(`${api}/api/v1/query?query=${encodeURIComponent(expression)}`);
+  return (await response.json()).data.result.length > 0;
+}
+
+/** Presses a button that copies, and returns the text. */
+export async function copy(page, name) {
+  await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
+  await page.evaluate(() => navigator.clipboard.writeText(''));
+  await page.getByRole('button', { name }).click();
+  const read = () => page.evaluate(() => navigator.clipboard.readText());
+  await until(read);
+  return read();
 }
 
 /** Waits until `isTrue()` says so. */

@@ -1,7 +1,7 @@
 import { useEffect, useState } from 'preact/hooks';
 import { EpisodeRows, type Episode } from '../../alerts/episodes';
 import type { Reason } from '../../api/explain';
-import { ApiError, request, type ApiResponse } from '../../api/request';
+import { useApi } from '../../api/use-api';
 import { CopyButton } from '../../components/copy-button';
 import { Note } from '../../components/note';
 import { formatDuration, formatElapsed, parseDuration } from '../../format/duration';
@@ -32,7 +32,11 @@ export function AlertPreview({
   onDraft,
   ...handlers
 }: AlertPreviewProps) {
-  const { response, error, isRunning } = usePreview(groupYaml(expression, draft), start, end);
+  const params = { group: groupYaml(expression, draft), start, end };
+  const { value, previous, error } = useApi<Preview>('preview', { params, kind: 'once' });
+  const isRunning = !value && !error;
+  // The last response stays until the next one arrives.
+  const response = value ?? previous;
   const rule = response?.data.rules[0];
   const duration = (label: string, key: 'forMs' | 'keepFiringForMs' | 'intervalMs', placeholder = '0s') => (
     <DurationField
@@ -51,7 +55,7 @@ export function AlertPreview({
         {isRunning && <span class="spinner" />}
         {rule ? describeFirings(rule) : error ? 'The alert cannot be tried.' : 'Trying the alert …'}
       </h2>
-      {error && <Note tone="bad">{error.message}</Note>}
+      {error && <Note tone={error.isTransient ? 'wait' : 'bad'}>{error.message}</Note>}
       {/* An empty answer shows the same reasons below. */}
       {rule?.reasons && !!table?.metrics.length && !isRunning && <Reasons reasons={rule.reasons} {...handlers} />}
       {response?.warnings.map((warning) => (
@@ -92,22 +96,6 @@ function describeFirings({ firings, firingSeconds }: Preview['rules'][0]): strin
   const times = firings === 1 ? 'once' : `${formatInteger(firings)} times`;
   const length = firingSeconds ? `, for ${formatElapsed(firingSeconds * 1000)}${firings > 1 ? ' in all' : ''}` : '';
   return `It would have fired ${times}${length}.`;
-}
-
-/** The last response stays until the next one arrives. */
-function usePreview(group: string, start: number, end: number) {
-  const [state, setState] = useState<{ response?: ApiResponse<Preview>; error?: ApiError; isRunning?: boolean }>({});
-  useEffect(() => {
-    const abort = new AbortController();
-    const { signal } = abort;
-    setState(({ response }) => ({ response, isRunning: true }));
-    request<Preview>('preview', { group, start, end }, signal).then(
-      (response) => signal.aborted || setState({ response }),
-      (error) => signal.aborted || setState({ error }),
-    );
-    return () => abort.abort();
-  }, [group, start, end]);
-  return state;
 }
 
 interface DurationFieldProps {

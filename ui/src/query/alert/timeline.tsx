@@ -1,4 +1,5 @@
 import type { Episode } from '../../alerts/episodes';
+import { sharedLabelNames } from '../../alerts/rules-response';
 import type { Labels } from '../../api/types';
 import { LabelList } from '../../components/label-list';
 import { formatCount } from '../../format/number';
@@ -52,7 +53,7 @@ export function Timeline({ episodes, hiddenLabels, startMs, endMs }: TimelinePro
     <div class="timeline">
       {lanes.map((lane) => (
         <>
-          <LabelList labels={lane[0].labels} hide={['alertname', ...Object.keys(hiddenLabels)]} />
+          <LabelList labels={lane[0].labels} hide={sharedLabelNames(hiddenLabels)} />
           {strip(lane)}
         </>
       ))}

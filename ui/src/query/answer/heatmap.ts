@@ -1,3 +1,4 @@
+import { parseValue } from '../../format/number';
 import type { Bucket, RangeData } from './range-data';
 
 /** A histogram over time: columns of time, rows of sizes, and in each cell the number of samples. */
@@ -40,7 +41,7 @@ function ofClassic({ metrics, steps, values }: RangeData): Heatmap | undefined {
   if (metrics.length < 3 || !areBuckets) return undefined;
 
   const buckets = metrics
-    .map(({ le }, series) => ({ upper: le === '+Inf' ? Infinity : Number(le), series }))
+    .map(({ le }, series) => ({ upper: parseValue(le), series }))
     .sort((a, b) => a.upper - b.upper);
   const cells = new Float64Array((buckets.length + 1) * steps);
   buckets.forEach(({ series }, row) => {

@@ -2,6 +2,7 @@
 // would need hundreds of MB and seconds. Here each series becomes a row of one array of numbers as soon as it is whole.
 import { ApiError } from '../../api/request';
 import type { Histogram, Labels, QueryStats } from '../../api/types';
+import { parseValue } from '../../format/number';
 import type { Bucket, RangeData } from './range-data';
 
 const RESULT = '"result":[';
@@ -176,7 +177,7 @@ export class RangeReader {
         digits = Infinity; // 1e+09, NaN, +Inf
       }
     }
-    if (digits > EXACT_DIGITS) return Number(this.decode(from, to).replace('Inf', 'Infinity'));
+    if (digits > EXACT_DIGITS) return parseValue(this.decode(from, to));
     const size = scale ? number / scale : number;
     return isNegative ? -size : size;
   }
@@ -188,9 +189,9 @@ export class RangeReader {
     for (const [time, { count, buckets = [] }] of histograms) {
       const column = this.columnOf(time);
       if (column < 0) continue;
-      this.values[row + column] = Number(count);
+      this.values[row + column] = parseValue(count);
       for (const [, lower, upper, n] of buckets) {
-        this.buckets[column].push([Number(lower), Number(upper), Number(n)]);
+        this.buckets[column].push([parseValue(lower), parseValue(upper), parseValue(n)]);
       }
     }
     return close;

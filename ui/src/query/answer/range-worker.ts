@@ -22,7 +22,7 @@ onmessage = async ({ data: request }: MessageEvent<RangeRequest>) => {
     if (error instanceof ApiError) {
       post({ type: 'error', kind: error.kind, message: error.message, status: error.status });
     } else {
-      post({ type: 'error', kind: 'failed', message: `The response ended early: ${error}`, status: 0 });
+      post({ type: 'error', kind: 'failed', message: 'The response ended early.', status: 0 });
     }
   }
 };
@@ -36,7 +36,9 @@ async function queryRange({ base, headers, query, start, end, stepSeconds }: Ran
     stats: 'true',
     partial_response: 'true',
   });
-  const response = await send(`${base}api/v1/query_range`, { method: 'POST', body, headers });
+  // No timeout: the page ends the worker.
+  const { signal } = new AbortController();
+  const response = await send(`${base}api/v1/query_range`, { method: 'POST', body, headers, signal });
   if (!response.ok || !response.body) {
     await readEnvelope(response);
     throw new ApiError('failed', 'The response was empty.', response.status);

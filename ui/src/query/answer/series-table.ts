@@ -1,6 +1,6 @@
 // An answer as the table and the graph need it: one row for each series.
 import type { Histogram, InstantSeries, Labels } from '../../api/types';
-import { parseValue } from '../../format/number';
+import { digitsToTell, parseValue } from '../../format/number';
 import { withExcursions, withRowsOf } from './excursions';
 import { readHeatmap, type Heatmap } from './heatmap';
 import type { RangeData } from './range-data';
@@ -72,6 +72,16 @@ export function tableOfRange(received: RangeData, instant?: SeriesTable, excursi
     histograms: instant?.histograms ?? new Map(),
     range: { data, drawn, min, avg: summary.avg, max, heatmap: readHeatmap(data), areStates },
   };
+}
+
+/** Undefined if the series has no value at the end of the time. */
+export function lastValueOf({ last, keys, isNaNValue }: SeriesTable, row: number): number | undefined {
+  return Number.isNaN(last[row]) && !isNaNValue.has(keys[row]) ? undefined : last[row];
+}
+
+/** The digits that tell the values of a row apart, if the usual ones do not. */
+export function digitsOfRow({ range }: SeriesTable, row: number): number | undefined {
+  return range && digitsToTell(range.min[row], range.max[row]);
 }
 
 /** Whether there are series, and all their values are 0 or 1. */

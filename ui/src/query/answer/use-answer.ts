@@ -1,5 +1,7 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { ApiError } from '../../api/request';
+import { reportFreshness } from '../../api/freshness';
+import { OVERDUE_MS, poll } from '../../api/poll';
+import type { ApiError } from '../../api/request';
 import { checkServerHealth } from '../../app/server-health';
 import type { Panel } from '../panel-address';
 import { endOf, type TimeRange } from '../time-range';
@@ -15,11 +17,13 @@ export interface Running {
 }
 
 export interface AnswerState {
-  /** The last one; it stays until the next is whole. */
+  /** The last one for these expressions; it stays until the next is whole. */
   answer?: Answer;
   running?: Running;
   error?: ApiError;
   isStopped?: boolean;
+  /** Whether a newer answer has failed or is overdue. */
+  isOld?: boolean;
   /** The query is not sent again until the user changes it, or until `resume`. */
   stop: () => void;
   resume: () => void;
@@ -33,63 +37,112 @@ interface UseAnswerOptions {
   width: () => number;
 }
 
+interface State extends Omit<AnswerState, 'stop' | 'resume'> {
+  /** The expressions that all of this is about. */
+  subject?: string;
+  /** All options with which `answer` was asked for. */
+  answered?: string;
+  /** `sinceMs` of the run that has brought `answer`. */
+  answeredRun?: number;
+  receivedMs?: number;
+}
+
 export function useAnswer({ panel, range, run, width }: UseAnswerOptions): AnswerState {
-  const [state, setState] = useState<Omit<AnswerState, 'stop' | 'resume'>>({});
+  const [latest, setState] = useState<State>({});
   const stop = useRef(() => {});
   const { expression, view, showsLimit, stepSeconds, compareWith } = panel;
   const joined = panel.joined.filter(Boolean);
   const { lengthMs, endMs } = range;
-  const question = JSON.stringify([expression, view, showsLimit, stepSeconds, compareWith, joined, lengthMs, endMs]);
+  const subject = JSON.stringify([expression, joined]);
+  const question = JSON.stringify([subject, view, showsLimit, stepSeconds, compareWith, lengthMs, endMs]);
+  const state: State = latest.subject === subject ? latest : {};
   const stopped = useRef<string | undefined>(undefined);
 
   useEffect(() => {
     if (stopped.current === question) return;
     stopped.current = undefined;
     if (!expression) return setState({});
-    const abort = new AbortController();
-    const { signal } = abort;
-    stop.current = () => {
-      abort.abort();
-      stopped.current = question;
-      setState(({ answer }) => ({ answer, isStopped: true }));
-    };
-    const sinceMs = performance.now();
-    setState(({ answer }) => ({ answer, running: { sinceMs, seriesRead: 0, seriesExpected: 0 } }));
+    const update = (change: (old: State) => State) =>
+      setState((old) => {
+        const own = old.subject === subject ? old : { subject };
+        return { ...own, ...change(own) };
+      });
 
-    const stopWatching = watchServerProgress([expression, ...panel.joined], (seriesReadByServer) =>
-      setState((old) => (old.running ? { ...old, running: { ...old.running, seriesReadByServer } } : old)),
-    );
-    signal.addEventListener('abort', stopWatching);
-
-    const end = Math.floor(endOf(range) / 1000);
-    ask({
-      panel,
-      start: end - range.lengthMs / 1000,
-      end,
-      width: width(),
-      signal,
-      onAnswer: (answer, isWhole) => {
-        if (signal.aborted) return;
-        setState((old) => ({
+    const load = (signal: AbortSignal) => {
+      const sinceMs = performance.now();
+      const onProgress = (progress: Partial<Running>) =>
+        signal.aborted || update(({ running }) => ({ running: running && { ...running, ...progress } }));
+      update(({ error }) => ({
+        running: { sinceMs, seriesRead: 0, seriesExpected: 0 },
+        error: error?.isTransient ? error : undefined,
+        isStopped: false,
+      }));
+      const stopWatching = watchServerProgress([expression, ...joined], (seriesReadByServer) =>
+        onProgress({ seriesReadByServer }),
+      );
+      signal.addEventListener('abort', stopWatching);
+      const onAnswer = (answer: Answer, isWhole: boolean) =>
+        signal.aborted ||
+        update((old) => {
           // A table alone does not replace a graph.
-          answer: isWhole || answer.table?.range || !old.answer?.table?.range ? answer : old.answer,
-          running: isWhole ? undefined : old.running,
-        }));
-      },
-      onProgress: (seriesRead, seriesExpected) => {
-        if (!signal.aborted) setState((old) => ({ ...old, running: { sinceMs, seriesRead, seriesExpected } }));
-      },
-    })
-      .catch((error) => {
-        if (signal.aborted) return;
-        if (!(error instanceof ApiError)) throw error;
-        if (error.passes) checkServerHealth();
-        // The last answer stays while the server is away; an error of the expression belongs to a new answer.
-        setState(({ answer }) => ({ answer: error.passes ? answer : undefined, error }));
-      })
-      .finally(stopWatching);
-    return () => abort.abort();
+          if (!isWhole && !answer.table?.range && old.answer?.table?.range) return {};
+          const running = isWhole ? undefined : old.running;
+          return {
+            answer,
+            answered: question,
+            answeredRun: sinceMs,
+            receivedMs: Date.now(),
+            running,
+            error: undefined,
+          };
+        });
+      const end = Math.floor(endOf(range) / 1000);
+      return ask({
+        panel,
+        start: end - lengthMs / 1000,
+        end,
+        width: width(),
+        signal,
+        onAnswer,
+        onProgress: (seriesRead, seriesExpected) => onProgress({ seriesRead, seriesExpected }),
+      }).finally(stopWatching);
+    };
+    const onFailure = (error: ApiError) => {
+      if (error.passes) checkServerHealth();
+      update((old) => {
+        const staysValid = error.isTransient && old.answered === question;
+        return { error, running: undefined, ...(!staysValid && { answer: undefined, receivedMs: undefined }) };
+      });
+    };
+    const poller = poll(load, ({ error, isOverdue }) => error && !isOverdue && onFailure(error), { kind: 'query' });
+    stop.current = () => {
+      poller.stop();
+      stopped.current = question;
+      update(() => ({ running: undefined, error: undefined, isStopped: true }));
+    };
+    return poller.stop;
   }, [question, run]);
 
-  return { ...state, stop: () => stop.current(), resume: () => (stopped.current = undefined) };
+  const isOverdue = useHasLasted(Boolean(state.running), state.receivedMs);
+  useEffect(() => {
+    const source = Symbol();
+    reportFreshness(source, { receivedMs: state.receivedMs, error: state.error });
+    return () => reportFreshness(source, undefined);
+  }, [state.receivedMs, state.error]);
+
+  // The table of the running query is not old while its graph is on the way.
+  const isOld = Boolean(state.error) || (isOverdue && state.answeredRun !== state.running?.sinceMs);
+  return { ...state, isOld, stop: () => stop.current(), resume: () => (stopped.current = undefined) };
+}
+
+/** Whether no answer has come for a while, although a query is running. Refreshes restart the query, but not this wait. */
+function useHasLasted(isRunning: boolean, receivedMs: number | undefined): boolean {
+  const [hasLasted, setHasLasted] = useState(false);
+  useEffect(() => {
+    setHasLasted(false);
+    if (!isRunning) return;
+    const timer = setTimeout(() => setHasLasted(true), OVERDUE_MS);
+    return () => clearTimeout(timer);
+  }, [isRunning, receivedMs]);
+  return isRunning && hasLasted;
 }

@@ -1,5 +1,4 @@
 import type uPlot from 'uplot';
-import { isDark } from '../../app/preferences';
 import type { RangeData } from '../answer/range-data';
 import { themeColour } from './line-style';
 
@@ -37,7 +36,7 @@ export function drawDensity(
     const share = rows.filter((_, index) => index % passes === pass);
     countLines(changes, scaled, share, columnsX, range, width, height);
     const isLast = pass === passes - 1;
-    if (pass === 0 || isLast) paint(canvas, sumUp(changes, height), rows.length);
+    if (pass === 0 || isLast) paint(canvas, sumUp(changes, height));
     if (!isLast) setTimeout(() => plot.root.isConnected && count(pass + 1));
     else if (pass > 0) plot.redraw(false);
   };
@@ -59,6 +58,14 @@ function countLines(
   height: number,
 ): void {
   const scale = (height - 1) / (high - low);
+  const mark = (pixel: number, fromY: number, toY: number) => {
+    const top = Math.max(0, Math.floor(fromY));
+    const bottom = Math.min(height, Math.floor(toY) + 1);
+    if (top < bottom) {
+      changes[pixel * (height + 1) + top]++;
+      changes[pixel * (height + 1) + bottom]--;
+    }
+  };
   for (const row of rows) {
     let previousY = NaN;
     let previousX = 0;
@@ -69,16 +76,16 @@ function countLines(
       if (y === y && previousY === previousY) {
         const slope = (y - previousY) / (x - previousX);
         const end = Math.min(width, x);
-        for (let pixel = Math.max(0, Math.ceil(previousX)); pixel < end; pixel++) {
-          const enters = previousY + slope * (pixel - previousX);
+        // A step that is narrower than a pixel counts too.
+        for (let pixel = Math.max(0, Math.min(Math.ceil(previousX), Math.ceil(x) - 1)); pixel < end; pixel++) {
+          const enters = previousY + slope * Math.max(0, pixel - previousX);
           const leaves = pixel + 1 >= x ? y : enters + slope;
-          const top = Math.max(0, Math.floor(Math.min(enters, leaves)));
-          const bottom = Math.min(height, Math.floor(Math.max(enters, leaves)) + 1);
-          if (top < bottom) {
-            changes[pixel * (height + 1) + top]++;
-            changes[pixel * (height + 1) + bottom]--;
-          }
+          mark(pixel, Math.min(enters, leaves), Math.max(enters, leaves));
         }
+      } else if (y === y && (column === steps - 1 || Number.isNaN(values[row * steps + column + 1]))) {
+        // A point without neighbours is a dot.
+        for (let pixel = Math.max(0, Math.floor(x) - 1); pixel < Math.min(width, x + 1); pixel++)
+          mark(pixel, y - 1, y + 1);
       }
       previousY = y;
       previousX = x;
@@ -95,10 +102,11 @@ function sumUp(changes: Int32Array, height: number): Int32Array {
   return counts;
 }
 
-/** A few hundred series are too faint otherwise. */
-const FEW_SERIES = 200;
+/** A single series must be seen: it may be the spike that the user looks for. */
+const OPACITY_MIN = 0.55;
+const OPACITY_MAX = 0.9;
 
-function paint(canvas: HTMLCanvasElement, counts: Int32Array, seriesCount: number): void {
+function paint(canvas: HTMLCanvasElement, counts: Int32Array): void {
   const { width, height } = canvas;
   let most = 1;
   for (const count of counts) if (count > most) most = count;
@@ -109,9 +117,7 @@ function paint(canvas: HTMLCanvasElement, counts: Int32Array, seriesCount: numbe
   const shades = new Uint32Array(most + 1);
   for (let count = 1; count <= most; count++) {
     const share = Math.log(count) / Math.log(most + 8);
-    // A single series must be seen, and on a dark ground that takes more.
-    const least = isDark.value ? 0.4 : 0.2;
-    const opacity = Math.min(0.9, least + (0.85 - least) * share + (seriesCount < FEW_SERIES ? 0.15 : 0));
+    const opacity = OPACITY_MIN + (OPACITY_MAX - OPACITY_MIN) * share;
     shades[count] = (Math.round(255 * opacity) << 24) | (blue << 16) | (green << 8) | red;
   }
 

@@ -24,6 +24,8 @@ export interface ChartContent {
   /** The same series at an earlier time. */
   earlier?: RangeData;
   nameOf: (row: number) => string;
+  /** The digits of the row's values, if it needs more than usual. */
+  digitsOf: (row: number) => number | undefined;
 }
 
 export interface DrawnSeries {

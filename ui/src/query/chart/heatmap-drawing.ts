@@ -1,5 +1,5 @@
 import type uPlot from 'uplot';
-import { formatValue } from '../../format/number';
+import { formatTicks } from '../../format/number';
 import type { Heatmap } from '../answer/heatmap';
 import { clipped, invisibleSeries, type ChartContent, type Drawing } from './drawing';
 import { themeColour } from './line-style';
@@ -14,7 +14,7 @@ export function heatmapDrawing({ data }: ChartContent, heatmap: Heatmap, height:
     series: [invisibleSeries(data)],
     yAxis: {
       splits: () => [...bounds.keys()].filter((row) => row % every === 0),
-      values: (_plot, ticks) => ticks.map((row) => formatValue(bounds[row])),
+      values: (_plot, ticks) => formatTicks(ticks.map((row) => bounds[row])),
     },
     drawBelow: (plot) => drawCells(plot, heatmap, data.stepSeconds),
     rowAt: () => undefined,

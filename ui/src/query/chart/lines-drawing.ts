@@ -1,5 +1,5 @@
 import uPlot from 'uplot';
-import { formatValue } from '../../format/number';
+import { DIGITS_MAX, formatTicks, formatValue } from '../../format/number';
 import type { RangeData } from '../answer/range-data';
 import type { YAxis } from '../panel-address';
 import { drawDensity } from './density';
@@ -19,7 +19,7 @@ export function linesDrawing(content: ChartContent): Drawing {
     yRange,
     isLogarithmic,
     series: lines.map((line) => lineSeries(data, line, yAxis)),
-    yAxis: { values: (_plot, ticks) => ticks.map(formatValue), ...(isLogarithmic && powersOfTen(yRange)) },
+    yAxis: { values: (_plot, ticks) => formatTicks(ticks), ...(isLogarithmic && powersOfTen(yRange)) },
     drawBelow: (plot) => {
       if (rows.length > lines.length) {
         const density = densities.get(plot) ?? drawDensity(plot, data, rows, yRange, isLogarithmic);
@@ -159,7 +159,7 @@ function drawLimit(plot: uPlot, limit: number): void {
   canvas.font = `600 ${12 * devicePixelRatio}px system-ui`;
   canvas.textAlign = 'right';
   canvas.textBaseline = 'bottom';
-  canvas.fillText(`limit ${formatValue(limit)}`, right - 4 * devicePixelRatio, y - 3 * devicePixelRatio);
+  canvas.fillText(`limit ${formatValue(limit, DIGITS_MAX)}`, right - 4 * devicePixelRatio, y - 3 * devicePixelRatio);
   canvas.restore();
 }
 

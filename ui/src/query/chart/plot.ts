@@ -106,8 +106,9 @@ const DAY_SECONDS = 86400;
 function timeAxis(): uPlot.Axis {
   const label = (time: number, previous: number | undefined, incrementSeconds: number) => {
     const date = formatDate(time * 1000);
-    if (incrementSeconds >= DAY_SECONDS) return date.slice(5);
-    const clock = formatClock(time * 1000).slice(0, incrementSeconds < 60 ? 8 : 5);
+    if (incrementSeconds >= DAY_SECONDS) return incrementSeconds >= 28 * DAY_SECONDS ? date : date.slice(5);
+    const fraction = incrementSeconds < 1 ? (time % 1).toFixed(3).slice(1) : '';
+    const clock = formatClock(time * 1000).slice(0, incrementSeconds < 60 ? 8 : 5) + fraction;
     const isSameDay = previous !== undefined && formatDate(previous * 1000) === date;
     return isSameDay ? clock : `${clock}\n${date}`;
   };

@@ -1,5 +1,5 @@
 import type uPlot from 'uplot';
-import { formatValue } from '../../format/number';
+import { formatTicks } from '../../format/number';
 import type { ChartContent, Drawing, DrawnSeries } from './drawing';
 import { lineStyle, themeColour } from './line-style';
 
@@ -39,7 +39,7 @@ export function stackDrawing({ data, rows, lines }: ChartContent): Drawing {
     yRange: [Math.min(0, ...sums), Math.max(0, ...sums) * 1.05 || 1],
     // Lower areas are drawn over higher ones, which reach down to zero.
     series: areas.reverse(),
-    yAxis: { values: (_plot, ticks) => ticks.map(formatValue) },
+    yAxis: { values: (_plot, ticks) => formatTicks(ticks) },
     rowAt,
   };
 }

@@ -14,6 +14,7 @@ interface TooltipProps {
 export function Tooltip({ content, pointer, plot }: TooltipProps) {
   const { data, heatmap, kind } = content;
   const { left, top, column, row } = pointer;
+  const format = (value = NaN) => formatValue(Number.isNaN(value) ? undefined : value, content.digitsOf(row!));
   const isRightHalf = left > plot.width / 2;
   return (
     <div
@@ -24,8 +25,8 @@ export function Tooltip({ content, pointer, plot }: TooltipProps) {
       {kind === 'heatmap' && <Cell heatmap={heatmap!} column={column} row={Math.floor(plot.posToVal(top, 'y'))} />}
       {row !== undefined && (
         <>
-          <b>{formatValue(data.values[row * data.steps + column])}</b>
-          {content.earlier && <small>{formatValue(earlierValue(content, row, column))} before</small>}
+          <b>{format(data.values[row * data.steps + column])}</b>
+          {content.earlier && <small>{format(earlierValue(content, row, column))} before</small>}
           <bdi>{content.nameOf(row)}</bdi>
         </>
       )}

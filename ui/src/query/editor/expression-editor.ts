@@ -6,6 +6,7 @@ import {
   selectedCompletionIndex,
   startCompletion,
   type Completion,
+  type CompletionContext,
 } from '@codemirror/autocomplete';
 import { defaultKeymap, history, historyKeymap, insertNewlineAndIndent } from '@codemirror/commands';
 import { bracketMatching, forceParsing, HighlightStyle, syntaxHighlighting } from '@codemirror/language';
@@ -14,7 +15,7 @@ import { EditorState, Prec } from '@codemirror/state';
 import { EditorView, keymap, placeholder, tooltips } from '@codemirror/view';
 import { tags } from '@lezer/highlight';
 import { PromQLExtension } from '@prometheus-io/codemirror-promql';
-import { completeDottedNames, completionClient } from './completion-client';
+import { completeDottedNames, completePromql } from './completion-client';
 
 export interface EditorEvents {
   onRun: () => void;
@@ -40,10 +41,8 @@ const highlighting = HighlightStyle.define([
   { tag: tags.comment, color: 'var(--ink-2)', fontStyle: 'italic' },
 ]);
 
-/** One for all fields of the page, so that names are fetched once. */
-const promql = new PromQLExtension().setComplete({ remote: completionClient, maxMetricsMetadata: 30_000 });
+const promql = new PromQLExtension().setComplete({ completeStrategy: { promQL: complete } });
 checkOnlyWhatIsParsed(promql);
-proposeNothingAfterBrackets(promql);
 
 /** On a busy machine the check would read half a syntax tree, and find mistakes that are none. */
 function checkOnlyWhatIsParsed(extension: PromQLExtension): void {
@@ -56,14 +55,9 @@ function checkOnlyWhatIsParsed(extension: PromQLExtension): void {
   });
 }
 
-/** An expression often ends there, and Enter would take the first operator of the list instead of running it. */
-function proposeNothingAfterBrackets(extension: PromQLExtension): void {
-  const strategy = extension.getComplete();
-  extension.setComplete({
-    completeStrategy: {
-      promQL: (context) => (!context.explicit && context.matchBefore(/[)\]}]\s*/) ? null : strategy.promQL(context)),
-    },
-  });
+/** An expression often ends with a bracket, where Enter would take the first operator of the list instead of running it. */
+function complete(context: CompletionContext) {
+  return !context.explicit && context.matchBefore(/[)\]}]\s*/) ? null : completePromql(context).catch(() => null);
 }
 
 export class ExpressionEditor {

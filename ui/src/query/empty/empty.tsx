@@ -1,5 +1,5 @@
-import { useEffect, useState } from 'preact/hooks';
 import { endMsOf, isFault, loadReasons, type Reason } from '../../api/explain';
+import { useLoad } from '../../api/use-api';
 import { State } from '../../components/state';
 import { formatClock, formatDateTime } from '../../format/time';
 
@@ -34,19 +34,10 @@ export function AskedReasons({
   timeMs,
   ...handlers
 }: FixHandlers & { expression: string; timeMs: number }) {
-  const [state, setState] = useState<{ reasons?: Reason[]; error?: Error }>({});
-  useEffect(() => {
-    const abort = new AbortController();
-    const { signal } = abort;
-    setState({});
-    loadReasons(expression, timeMs, signal).then(
-      (reasons) => signal.aborted || setState({ reasons }),
-      (error) => signal.aborted || setState({ error }),
-    );
-    return () => abort.abort();
-  }, [expression, timeMs]);
-  if (state.error) return <p class="quiet">The server cannot say why: {state.error.message}</p>;
-  return state.reasons ? <Reasons reasons={state.reasons} {...handlers} /> : <p class="quiet">Checking why …</p>;
+  const load = (signal: AbortSignal) => loadReasons(expression, timeMs, signal);
+  const { value: reasons, error } = useLoad([expression, timeMs], load, { kind: 'once' });
+  if (error) return <p class="quiet">The server cannot say why: {error.message}</p>;
+  return reasons ? <Reasons reasons={reasons} {...handlers} /> : <p class="quiet">Checking why …</p>;
 }
 
 export function Reasons({ reasons, onAsk, onEnd }: FixHandlers & { reasons: Reason[] }) {

@@ -1,11 +1,10 @@
-import { useEffect, useState } from 'preact/hooks';
-import { ApiError } from '../../api/request';
+import { useState } from 'preact/hooks';
+import { useLoad } from '../../api/use-api';
 import { Failure } from '../../components/failure';
 import { formatElapsed } from '../../format/duration';
 import { formatCount } from '../../format/number';
 import type { Answer } from '../answer/answer';
 import { loadAnalysis } from '../load-analysis';
-import type { Execution } from './execution';
 import { ExecutionView } from './execution-view';
 import type { ExplainRequest, NodeCost, PartCost } from './part-costs';
 
@@ -18,9 +17,16 @@ interface ExplanationProps {
 export function Explanation({ answer, onAsk }: ExplanationProps) {
   const [usesCache, setUsesCache] = useState(true);
   const [run, setRun] = useState(0);
+  const [costs, setCosts] = useState<PartCost[]>([]);
   const range = alignedRange(answer);
   const request = { expression: answer.expression, timeMs: answer.end * 1000, range, usesCache };
-  const { costs, execution, error, isRunning } = useExplained(request, run);
+  const load = async (signal: AbortSignal) => {
+    const { readPartCosts } = await loadAnalysis();
+    return { execution: await readPartCosts(request, signal, (next) => signal.aborted || setCosts(next)) };
+  };
+  const { value, previous, error } = useLoad([request, run], load, { kind: 'once' });
+  // The last explanation stays until the next has come.
+  const execution = (value ?? previous)?.execution;
   if (error) return <Failure error={error} subject="the explanation" />;
   return (
     <>
@@ -29,7 +35,7 @@ export function Explanation({ answer, onAsk }: ExplanationProps) {
         <ExecutionView
           execution={execution}
           usesCache={range && usesCache}
-          isRunning={isRunning}
+          isRunning={!value}
           onUsesCache={setUsesCache}
           onRunAgain={() => setRun(run + 1)}
         />
@@ -72,34 +78,6 @@ function PartTree({ costs, onAsk }: { costs: PartCost[]; onAsk: (expression: str
       ))}
     </div>
   );
-}
-
-interface Explained {
-  costs: PartCost[];
-  execution?: Execution;
-  error?: ApiError;
-  isRunning: boolean;
-}
-
-/** Asks again when `run` changes. The last explanation stays until the next has come. */
-function useExplained(request: ExplainRequest, run: number): Explained {
-  const [explained, setExplained] = useState<Explained>({ costs: [], isRunning: true });
-  useEffect(() => {
-    const abort = new AbortController();
-    const update = (changes: Partial<Explained>) => {
-      if (!abort.signal.aborted) setExplained((old) => ({ ...old, ...changes }));
-    };
-    update({ isRunning: true });
-    loadAnalysis()
-      .then(({ readPartCosts }) => readPartCosts(request, abort.signal, (costs) => update({ costs })))
-      .then(
-        (execution) => update({ execution, error: undefined, isRunning: false }),
-        (error) =>
-          update({ execution: undefined, error: error instanceof ApiError ? error : undefined, isRunning: false }),
-      );
-    return () => abort.abort();
-  }, [JSON.stringify(request), run]);
-  return explained;
 }
 
 /** The steps of a graph at multiples of the step, as a dashboard asks for them, so that the next run can reuse them. */

@@ -10,7 +10,7 @@ const BRACKETS = ['(]', '[)', '()', '[]'];
 
 /** The buckets of a native histogram. */
 export function BucketRows({ histogram: { buckets = [] } }: { histogram: Histogram }) {
-  const most = Math.max(...buckets.map(([, , , count]) => Number(count)));
+  const most = Math.max(...buckets.map(([, , , count]) => parseValue(count)));
   const columns: Column<Bucket>[] = [
     {
       id: 'bucket',
@@ -30,7 +30,7 @@ export function BucketRows({ histogram: { buckets = [] } }: { histogram: Histogr
       head: <span class="unseen">share</span>,
       width: 'minmax(20px, 1fr)',
       cell: ([, , , count]) => (
-        <ShareBar parts={[{ size: Number(count) }, { size: most - Number(count), tone: 'rest' }]} />
+        <ShareBar parts={[{ size: parseValue(count) }, { size: most - parseValue(count), tone: 'rest' }]} />
       ),
     },
   ];

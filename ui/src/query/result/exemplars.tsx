@@ -1,9 +1,10 @@
-import { useEffect, useState } from 'preact/hooks';
-import { request } from '../../api/request';
+import { useState } from 'preact/hooks';
 import type { Labels } from '../../api/types';
+import { useApi } from '../../api/use-api';
 import { CopyButton } from '../../components/copy-button';
+import { Failure } from '../../components/failure';
 import { LabelList } from '../../components/label-list';
-import { formatInteger, formatValue } from '../../format/number';
+import { formatInteger, formatValue, parseValue } from '../../format/number';
 import { formatClock } from '../../format/time';
 
 interface Exemplar {
@@ -21,21 +22,15 @@ interface ExemplarsProps {
 
 /** Below the graph, since their values are not on its scale. */
 export function Exemplars({ expression, start, end }: ExemplarsProps) {
-  const [exemplars, setExemplars] = useState<Exemplar[]>();
-  const [open, setOpen] = useState<Exemplar>();
-  useEffect(() => {
-    const abort = new AbortController();
-    setOpen(undefined);
-    request<{ exemplars: Exemplar[] }[]>('query_exemplars', { query: expression, start, end }, abort.signal).then(
-      ({ data }) => setExemplars(data.flatMap((series) => series.exemplars)),
-      () => abort.signal.aborted || setExemplars([]),
-    );
-    return () => abort.abort();
-  }, [expression, start, end]);
-
+  const params = { query: expression, start, end };
+  const { value, previous, error } = useApi<{ exemplars: Exemplar[] }[]>('query_exemplars', { params, kind: 'once' });
+  const [chosen, setOpen] = useState<Exemplar>();
+  if (error) return <Failure error={error} subject="exemplars" />;
+  const exemplars = (value ?? previous)?.data.flatMap((series) => series.exemplars);
   if (!exemplars) return null;
+  const open = exemplars.find((exemplar) => exemplar === chosen);
   if (!exemplars.length) return <p class="hint">The series of this expression have no exemplars in this time.</p>;
-  const values = exemplars.map(({ value }) => Number(value)).sort((a, b) => a - b);
+  const values = exemplars.map(({ value }) => parseValue(value)).sort((a, b) => a - b);
   return (
     <div class="exemplars">
       <p>
@@ -51,14 +46,14 @@ export function Exemplars({ expression, start, end }: ExemplarsProps) {
             key={`${exemplar.timestamp} ${exemplar.value}`}
             class={exemplar === open ? 'open' : undefined}
             style={{ left: `${100 * x}%`, bottom: `${8 + 76 * y}%` }}
-            aria-label={`${formatValue(Number(exemplar.value))} at ${formatClock(exemplar.timestamp * 1000)}`}
+            aria-label={`${formatValue(parseValue(exemplar.value))} at ${formatClock(exemplar.timestamp * 1000)}`}
             onClick={() => setOpen(exemplar === open ? undefined : exemplar)}
           />
         ))}
       </div>
       {open && (
         <p>
-          <b>{formatValue(Number(open.value))}</b> at {formatClock(open.timestamp * 1000)}{' '}
+          <b>{formatValue(parseValue(open.value))}</b> at {formatClock(open.timestamp * 1000)}{' '}
           <LabelList labels={open.labels} /> <CopyButton text={() => Object.values(open.labels).join(' ')} />
         </p>
       )}
@@ -81,10 +76,10 @@ function placeSlowest(exemplars: Exemplar[], start: number, end: number): Placed
   for (const exemplar of exemplars) {
     const place = Math.round((PLACES * (exemplar.timestamp - start)) / (end - start));
     const other = slowest.get(place);
-    if (!other || Number(other.value) < Number(exemplar.value)) slowest.set(place, exemplar);
+    if (!other || parseValue(other.value) < parseValue(exemplar.value)) slowest.set(place, exemplar);
   }
   const shown = [...slowest.values()];
-  const heights = shown.map(({ value }) => Math.log(Math.max(1e-9, Number(value))));
+  const heights = shown.map(({ value }) => Math.log(Math.max(1e-9, parseValue(value))));
   const low = Math.min(...heights);
   const extent = Math.max(...heights) - low || 1;
   return shown.map((exemplar, index) => ({

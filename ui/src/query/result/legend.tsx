@@ -3,6 +3,7 @@ import { FilterField } from '../../components/filter-field';
 import { LabelList } from '../../components/label-list';
 import { labelName } from '../../format/labels';
 import { formatInteger } from '../../format/number';
+import { enclose } from '../../promql/enclose';
 import { EXPRESSION_LABEL } from '../answer/joined';
 import type { SeriesTable } from '../answer/series-table';
 import type { ChartContent } from '../chart/drawing';
@@ -105,7 +106,11 @@ function Aggregations({ table, expression, onAsk }: AggregationsProps) {
     <p class="aggregations">
       <span class="quiet">{aggregation === 'sum' ? 'Sum by' : 'Average by'}</span>{' '}
       {labels.map(({ name, valueCount }) => (
-        <button key={name} class="chip" onClick={() => onAsk(`${aggregation} by (${labelName(name)}) (${expression})`)}>
+        <button
+          key={name}
+          class="chip"
+          onClick={() => onAsk(`${aggregation} by (${labelName(name)}) ${enclose(expression)}`)}
+        >
           {name} <small>{formatInteger(valueCount)}</small>
         </button>
       ))}

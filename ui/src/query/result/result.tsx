@@ -1,6 +1,5 @@
 import type { ComponentChildren } from 'preact';
 import { useMemo, useRef, useState } from 'preact/hooks';
-import type { Labels } from '../../api/types';
 import { changesLink, selectorOfSeries } from '../../changes/changes-link';
 import { useElementWidth } from '../../components/element-width';
 import { useNarrowScreen } from '../../components/narrow-screen';
@@ -8,57 +7,46 @@ import { Rows, type Sort } from '../../components/rows';
 import { formatInteger } from '../../format/number';
 import { seriesSelector } from '../../format/labels';
 import type { Answer } from '../answer/answer';
-import type { SeriesTable } from '../answer/series-table';
+import { digitsOfRow, lastValueOf, type SeriesTable } from '../answer/series-table';
 import { Chart } from '../chart/chart';
 import type { ChartContent } from '../chart/drawing';
-import { LINE_COUNT, LineSlots } from '../chart/line-style';
+import { LineSlots } from '../chart/line-style';
 import type { Panel, YAxis } from '../panel-address';
 import type { TimeRange } from '../time-range';
 import { chooseDrawnRows } from './drawn-rows';
 import { Exemplars } from './exemplars';
 import { ComparisonHint, CrowdHint, ExcursionHint, LimitHint, ScaleHint, StackHint } from './hints';
 import { Legend } from './legend';
-import { BY_OFFENCE, labelColumnId, orderRows, rankOffenders, UNSORTED } from './row-order';
-import { useSelection, type Selection } from './selection';
+import { selectionOf, type Selection } from './selection';
 import { seriesColumns } from './series-columns';
 import { SeriesDetails } from './series-details';
+import type { ShownRows } from './shown-rows';
 
 interface ResultProps {
   answer: Answer;
-  table: SeriesTable;
+  shown: ShownRows;
   panel: Panel;
   onPanel: (changes: Partial<Panel>) => void;
   onRange: (range: TimeRange) => void;
   belowChart?: ComponentChildren;
-  /** Above 0 for the series of alerts that have fired. */
-  rankOfFiring?: (labels: Labels) => number;
 }
 
 const CHART_HEIGHT = 340;
 const CHART_HEIGHT_NARROW = 240;
 
 /** The graph, and the table that is its legend. */
-export function Result({ answer, table, panel, onPanel, onRange, belowChart, rankOfFiring }: ResultProps) {
+export function Result({ answer, shown, panel, onPanel, onRange, belowChart }: ResultProps) {
   const box = useRef<HTMLDivElement>(null);
   const width = useElementWidth(box);
   const isNarrow = useNarrowScreen();
-  // A native histogram is drawn as its count, but meets no comparison.
-  const comparison = table.range?.data.buckets ? undefined : answer.limit;
-  const offences = useMemo(
-    () => comparison && { comparison, ranks: rankOffenders(table, comparison, rankOfFiring) },
-    [table, comparison, rankOfFiring],
-  );
-  // The graph brings other series than the table that came before it.
-  const [chosenSort, setSort] = useState<Sort>();
-  const defaultSort = useMemo(() => (offences ? BY_OFFENCE : initialSort(table, panel.expression)), [!offences]);
-  const sort = chosenSort ?? defaultSort;
+  const { table, rows, sort, offences } = shown;
+  const setSort = (sort: Sort) => onPanel({ sort });
   const { filter, asLines } = panel;
   const setFilter = (filter: string) => onPanel({ filter });
-  const selection = useSelection();
+  const selection = selectionOf(shown.selected, panel, onPanel);
   const [hovered, setHovered] = useState<number>();
   const [column, setColumn] = useState<number>();
 
-  const rows = useMemo(() => orderRows(table, filter, sort, offences?.ranks), [table, filter, sort, offences]);
   const kind = chartKind(answer, table, panel, asLines);
   const content = useChartContent({ answer, table, rows, kind, selection, yAxis: panel.yAxis });
 
@@ -148,7 +136,7 @@ export function Result({ answer, table, panel, onPanel, onRange, belowChart, ran
             labels={table.metrics[row]}
             commonLabels={table.commonLabels}
             range={table.range && shownRange}
-            value={table.last[row]}
+            value={lastValueOf(table, row)}
             histogram={table.histograms.get(table.keys[row])}
             expression={answer.expression}
             onAsk={(expression) => onPanel({ expression })}
@@ -208,6 +196,7 @@ function useChartContent({
       limit: answer.limit?.limit,
       earlier: answer.earlier?.data,
       nameOf: (row) => nameOf(table, row),
+      digitsOf: (row) => digitsOfRow(table, row),
     };
   }, [table, rows, keys, isExclusive, kind, yAxis, answer.limit, answer.earlier]);
 }
@@ -217,17 +206,6 @@ function chartKind(answer: Answer, { range }: SeriesTable, panel: Panel, asLines
   if (asLines || answer.limit || !range || panel.yAxis !== 'fit' || panel.joined.some(Boolean)) return 'lines';
   if (range.heatmap) return 'heatmap';
   return range.areStates ? 'states' : 'lines';
-}
-
-/** Expressions that sort by themselves. */
-const SORTS = /^\s*(sort|topk|bottomk|limitk)/;
-
-function initialSort({ differingLabels, metrics }: SeriesTable, expression: string): Sort {
-  if (differingLabels.length === 1 && differingLabels[0].name === 'le') {
-    return { by: labelColumnId('le'), descending: false };
-  }
-  // Where not all series are lines, the highest ones are.
-  return metrics.length > LINE_COUNT && !SORTS.test(expression) ? { by: 'last', descending: true } : UNSORTED;
 }
 
 function nextSort(old: Sort, by: string): Sort {

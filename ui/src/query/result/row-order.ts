@@ -1,6 +1,7 @@
 import type { Sort } from '../../components/rows';
-import { searchableLabels, textFilter } from '../../components/text-filter';
+import { textFilter } from '../../components/text-filter';
 import type { Labels } from '../../api/types';
+import { parseValue } from '../../format/number';
 import type { Comparison } from '../../promql/syntax';
 import { countOffences, meets } from '../answer/excursions';
 import { outlierScores } from '../answer/outliers';
@@ -44,7 +45,7 @@ export function rankOffenders(
 /** The rows of the table that match `filter`, sorted. */
 export function orderRows(table: SeriesTable, filter: string, sort: Sort, offences?: Float64Array): number[] {
   const matches = textFilter(filter);
-  const rows = [...table.metrics.keys()].filter((row) => !filter || matches(searchableLabels(table.metrics[row])));
+  const rows = [...table.metrics.keys()].filter((row) => matches([], table.metrics[row]));
   // Among equal offenders, and among the others, the highest come first.
   if (sort.by === BY_OFFENCE.by && offences) sortByNumber(rows, table.last, true);
   const numbers = sort.by === BY_OFFENCE.by ? offences : numbersOf(table, sort.by);
@@ -82,11 +83,7 @@ function sortByLabel(rows: number[], { metrics }: SeriesTable, label: string, de
   const valueOf = (row: number) => metrics[row][label] ?? '';
   const compare =
     label === 'le'
-      ? (a: string, b: string) => boundOf(a) - boundOf(b) || 0
+      ? (a: string, b: string) => parseValue(a) - parseValue(b) || 0
       : (a: string, b: string) => collator.compare(a, b);
   return rows.sort((a, b) => sign * compare(valueOf(a), valueOf(b)));
-}
-
-function boundOf(le: string): number {
-  return Number(le.replace('Inf', 'Infinity'));
 }

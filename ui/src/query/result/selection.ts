@@ -1,7 +1,9 @@
-import { useState } from 'preact/hooks';
+import { shortId } from '../../app/short-id';
+import type { Panel } from '../panel-address';
 
 /** The series that a person selected for the graph, by their labels. */
 export interface Selection {
+  /** Of those that the filter shows. */
   keys: Set<string>;
   /** Whether the others are hidden. */
   isExclusive: boolean;
@@ -10,22 +12,20 @@ export interface Selection {
   clear: () => void;
 }
 
-export function useSelection(): Selection {
-  const [keys, setKeys] = useState<Set<string>>(new Set());
-  const [isExclusive, setExclusive] = useState(false);
+/** The address keeps the selection. */
+export function selectionOf(
+  keys: Set<string>,
+  { selected, hidesOthers }: Panel,
+  onPanel: (changes: Partial<Panel>) => void,
+): Selection {
   return {
     keys,
-    isExclusive: isExclusive && keys.size > 0,
-    setExclusive,
-    toggle: (key) =>
-      setKeys((old) => {
-        const next = new Set(old);
-        if (!next.delete(key)) next.add(key);
-        return next;
-      }),
-    clear: () => {
-      setKeys(new Set());
-      setExclusive(false);
+    isExclusive: hidesOthers && keys.size > 0,
+    setExclusive: (hidesOthers) => onPanel({ hidesOthers }),
+    toggle: (key) => {
+      const id = shortId(key);
+      onPanel({ selected: selected.includes(id) ? selected.filter((other) => other !== id) : [...selected, id] });
     },
+    clear: () => onPanel({ selected: [], hidesOthers: false }),
   };
 }

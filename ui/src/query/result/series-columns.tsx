@@ -4,13 +4,19 @@ import { LabelList } from '../../components/label-list';
 import type { Column } from '../../components/rows';
 import { State } from '../../components/state';
 import { labelName } from '../../format/labels';
-import { formatExact, formatValue, parseValue } from '../../format/number';
+import { DIGITS_MAX, formatExact, formatValue, parseValue } from '../../format/number';
 import { formatClock } from '../../format/time';
 import { formatReadable } from '../../format/unit';
 import type { Comparison } from '../../promql/syntax';
 import { meets } from '../answer/excursions';
 import { EXPRESSION_LABEL } from '../answer/joined';
-import type { DifferingLabel, SeriesTable } from '../answer/series-table';
+import {
+  digitsOfRow,
+  lastValueOf,
+  type DifferingLabel,
+  type RangeTable,
+  type SeriesTable,
+} from '../answer/series-table';
 import { lineStyle } from '../chart/line-style';
 import { labelColumnId, type NumberColumn } from './row-order';
 
@@ -42,14 +48,7 @@ const NOW_SECONDS = 60;
 
 export function seriesColumns(options: SeriesColumnsOptions): Column<number>[] {
   const { table, slots, isNarrow } = options;
-  const numbers = table.range ? [lastColumn(options)] : exactColumns(table, isNarrow);
-  if (table.range && !isNarrow) {
-    numbers.push(
-      numberColumn('min', table.range.min),
-      numberColumn('avg', table.range.avg),
-      numberColumn('max', table.range.max),
-    );
-  }
+  const numbers = table.range ? rangeColumns(options, table.range) : exactColumns(table, isNarrow);
   const marks = options.offences ? [offenceColumn(options, options.offences)] : [];
   const taken =
     [...numbers, ...marks].reduce((sum, { width }) => sum + parseInt(width) + GAP, 0) + (slots ? LINE_WIDTH + GAP : 0);
@@ -63,7 +62,7 @@ function offenceColumn(
   { table: { last }, isNarrow }: SeriesColumnsOptions,
   { comparison, ranks }: NonNullable<SeriesColumnsOptions['offences']>,
 ): Column<number> {
-  const condition = `${comparison.operator} ${formatValue(comparison.limit)}`;
+  const condition = `${comparison.operator} ${formatValue(comparison.limit, DIGITS_MAX)}`;
   // A phone needs the room for the labels.
   const word = (text: string) => <span class={isNarrow ? 'unseen' : undefined}>{text}</span>;
   return {
@@ -137,7 +136,7 @@ function exactColumns({ last, metrics, keys, histograms }: SeriesTable, isNarrow
   const widthOf = (characters: number) =>
     `${Math.min(isNarrow ? 200 : 480, Math.max(NUMBER_WIDTH, characters * CHARACTER_WIDTH))}px`;
   const value = {
-    ...numberColumn('last', last, 'value'),
+    ...numberColumn('last', 'value'),
     width: widthOf(longest(exact)),
     cell: (row: number) => <span title={exact(row)}>{exact(row)}</span>,
   };
@@ -153,34 +152,35 @@ function exactColumns({ last, metrics, keys, histograms }: SeriesTable, isNarrow
   ];
 }
 
-function lastColumn({ table, end, column }: SeriesColumnsOptions): Column<number> {
-  const { last, range, keys, isNaNValue } = table;
-  if (range && column !== undefined) {
-    const { start, stepSeconds, steps, values } = range.drawn;
-    const head = formatClock((start + column * stepSeconds) * 1000);
-    return { ...numberColumn('last', last, head), cell: (row) => <Value value={values[row * steps + column]} /> };
-  }
+function rangeColumns({ table, end, column, isNarrow }: SeriesColumnsOptions, range: RangeTable): Column<number>[] {
+  const digits = Math.max(0, ...table.keys.slice(0, MEASURED_ROWS).map((_, row) => digitsOfRow(table, row) ?? 0));
+  // Besides the digits: a sign, a point and a prefix.
+  const width = `${Math.max(NUMBER_WIDTH, (digits + 3) * CHARACTER_WIDTH)}px`;
+  const columnOf = (id: NumberColumn, head: string, valueOf: (row: number) => number | undefined) => ({
+    ...numberColumn(id, head),
+    width,
+    cell: (row: number) => <Value value={valueOf(row)} digits={digitsOfRow(table, row)} />,
+  });
+  const unlessGap = (value: number) => (Number.isNaN(value) ? undefined : value);
+  const { start, stepSeconds, steps, values } = range.drawn;
   const isNow = end * 1000 > Date.now() - NOW_SECONDS * 1000;
-  return {
-    ...numberColumn('last', last, isNow ? 'now' : 'last'),
-    cell: (row) => <Value value={last[row]} isNaNValue={isNaNValue.has(keys[row])} />,
-  };
+  const last =
+    column === undefined
+      ? columnOf('last', isNow ? 'now' : 'last', (row) => lastValueOf(table, row))
+      : columnOf('last', formatClock((start + column * stepSeconds) * 1000), (row) =>
+          unlessGap(values[row * steps + column]),
+        );
+  if (isNarrow) return [last];
+  return [last, ...(['min', 'avg', 'max'] as const).map((id) => columnOf(id, id, (row) => unlessGap(range[id][row])))];
 }
 
-function numberColumn(id: NumberColumn, values: Float64Array, head: string = id): Column<number> {
-  return {
-    id,
-    head,
-    width: `${NUMBER_WIDTH}px`,
-    alignRight: true,
-    sortable: true,
-    cell: (row) => <Value value={values[row]} />,
-  };
+function numberColumn(id: NumberColumn, head: string) {
+  return { id, head, alignRight: true, sortable: true };
 }
 
-function Value({ value, isNaNValue = false }: { value: number; isNaNValue?: boolean }) {
-  if (Number.isNaN(value) && !isNaNValue) return <span class="quiet">–</span>;
-  return <span title={formatExact(value)}>{formatValue(value)}</span>;
+function Value({ value, digits }: { value?: number; digits?: number }) {
+  if (value === undefined) return <span class="quiet">–</span>;
+  return <span title={formatExact(value)}>{formatValue(value, digits)}</span>;
 }
 
 /** A column for each label that differs, as far as there is room; the others share the last. `fills`: no column follows. */

@@ -15,7 +15,8 @@ interface SeriesDetailsProps {
   commonLabels: Labels;
   /** Of the graph, if there is one. */
   range?: TimeRange;
-  value: number;
+  /** Undefined: the series has ended. */
+  value?: number;
   histogram?: Histogram;
   expression: string;
   onAsk: (expression: string) => void;
@@ -77,6 +78,8 @@ export function SeriesDetails({
               <td>
                 count {histogram.count}, sum {histogram.sum}
               </td>
+            ) : value === undefined ? (
+              <td class="quiet">no value at the end of the range</td>
             ) : (
               <td>
                 {formatExact(value)} <span class="quiet">{formatReadable(value, labels.__name__)}</span>

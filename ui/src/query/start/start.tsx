@@ -1,9 +1,7 @@
-import { useEffect, useMemo, useState } from 'preact/hooks';
-import { link } from '../../app/address';
-import { useObservable } from '../../app/observable';
-import { serverReturns } from '../../app/server-health';
-import { ApiError, type ApiResponse } from '../../api/request';
-import { loadMetadata, loadMetricList, type MetadataByMetric } from '../../api/metric-names';
+import { useMemo } from 'preact/hooks';
+import type { MetadataByMetric } from '../../api/metric-names';
+import { useApi } from '../../api/use-api';
+import { link, setParameter, useSearch } from '../../app/address';
 import { Failure } from '../../components/failure';
 import { FilterField } from '../../components/filter-field';
 import { useNarrowScreen } from '../../components/narrow-screen';
@@ -21,12 +19,13 @@ interface StartProps {
 }
 
 const HISTORY_SHOWN = 6;
+const NO_METADATA: MetadataByMetric = {};
 
 /** Before the first question: questions that this server can answer, earlier expressions, and all metrics. */
 export function Start({ onAsk }: StartProps) {
-  const { list, metadata, refusal } = useMetrics();
-  if (refusal) return <Failure error={refusal} subject="metrics" />;
-  if (!list) return <div class="blank" />;
+  const { response: list, error } = useApi<string[]>('label/__name__/values', { kind: 'costly' });
+  const metadata = useApi<MetadataByMetric>('metadata', { kind: 'costly' }).response?.data ?? NO_METADATA;
+  if (!list) return error ? <Failure error={error} subject="metrics" /> : <div class="blank" />;
   const { data: names, warnings } = list;
   const notes = warnings.map((warning) => (
     <Note key={warning} tone="warn">
@@ -83,42 +82,28 @@ export function Start({ onAsk }: StartProps) {
   );
 }
 
-/** Asks again when the server is back. */
-function useMetrics() {
-  const [list, setList] = useState<ApiResponse<string[]>>();
-  const [metadata, setMetadata] = useState<MetadataByMetric>({});
-  const [refusal, setRefusal] = useState<ApiError>();
-  const returns = useObservable(serverReturns);
-  useEffect(() => {
-    const ignore = () => {}; // the banner of the page says what is wrong
-    // 422 is a limit, such as that of the tenants in a query.
-    loadMetricList().then(
-      setList,
-      (error) => error instanceof ApiError && (error.isFinal || error.status === 422) && setRefusal(error),
-    );
-    loadMetadata().then(setMetadata, ignore);
-  }, [returns]);
-  return { list, metadata, refusal };
-}
-
 interface MetricTableProps extends StartProps {
   names: string[];
   metadata: MetadataByMetric;
 }
 
 function MetricTable({ names, metadata, onAsk }: MetricTableProps) {
-  const [filter, setFilter] = useState('');
+  const filter = useSearch().get('search') ?? '';
   const isNarrow = useNarrowScreen();
   const metrics = useMemo(() => listMetrics(names, metadata), [names, metadata]);
   const shown = useMemo(() => {
     const matches = textFilter(filter);
-    return metrics.filter(({ name, type, help }) => matches(`${name} ${type} ${help}`));
+    return metrics.filter(({ name, type, help }) => matches([name, type, help], { __name__: name, name, type }));
   }, [metrics, filter]);
   return (
     <section>
       <div class="title-bar">
         <h2>{formatCount(shown.length, 'metric')}</h2>
-        <FilterField name="Filter by name, type or description" value={filter} onChange={setFilter} />
+        <FilterField
+          name="Filter by name, type or description"
+          value={filter}
+          onChange={(text) => setParameter('search', text)}
+        />
       </div>
       <Rows
         name="Metrics"

@@ -1,0 +1,138 @@
+// The one way in which the page loads data: with a timeout, retries and refreshes.
+import { ApiError, noResponse } from './request';
+
+export const REFRESH_MS = 10e3;
+/** How much longer than the last one a request may take before the data counts as old. */
+export const OVERDUE_MS = 4e3;
+const TIMEOUT_MS = 10e3;
+/** More than the default of `--query.timeout`. */
+const TIMEOUT_MAX_MS = 150e3;
+const RETRY_MS = 1e3;
+const RETRY_MAX_MS = 5e3;
+/** A costly request keeps the server busy for at most one part in this many. */
+const COSTLY_PAUSE_FACTOR = 20;
+const COSTLY_PAUSE_MAX_MS = 300e3;
+
+export interface PollOptions {
+  /**
+   * - `status`, the default: cheap, and refreshed.
+   * - `probe`: the same, but also in a hidden tab, and its timeout does not grow.
+   * - `costly`: refreshed less often if it takes long.
+   * - `once`: about a fixed time, so it is only retried.
+   * - `query`: the same without a timeout, because the user can stop it.
+   */
+  kind?: 'status' | 'probe' | 'costly' | 'once' | 'query';
+  everyMs?: number;
+}
+
+export interface PollState<T> {
+  /** The last result. It stays while newer requests fail, unless the server refuses them. */
+  value?: T;
+  receivedMs?: number;
+  /** Why the last request failed. */
+  error?: ApiError;
+  /** The pending request takes unusually long. */
+  isOverdue?: boolean;
+}
+
+export interface Poller {
+  stop: () => void;
+  /** Sends a request at once if the last one has failed or is overdue. */
+  retry: () => void;
+  /** Sends a request at once, unless one is pending. */
+  refresh: () => void;
+}
+
+/** The pause before a request that took `durationMs` is repeated. */
+export function costlyPauseMs(durationMs: number, leastMs: number): number {
+  return Math.min(COSTLY_PAUSE_MAX_MS, Math.max(leastMs, COSTLY_PAUSE_FACTOR * durationMs));
+}
+
+/** The signal of `load` is aborted when its result is no longer in use. */
+export function poll<T>(
+  load: (signal: AbortSignal) => Promise<T>,
+  onState: (state: PollState<T>) => void,
+  { kind = 'status', everyMs = REFRESH_MS }: PollOptions = {},
+): Poller {
+  const isRefreshed = kind !== 'once' && kind !== 'query';
+  let state: PollState<T> = {};
+  let pending: AbortController | undefined;
+  let shown: AbortController | undefined;
+  let timers: ReturnType<typeof setTimeout>[] = [];
+  let isDue = false;
+  let failures = 0;
+  let usualMs = 0;
+  let timeoutMs = kind === 'costly' || kind === 'once' ? TIMEOUT_MAX_MS : TIMEOUT_MS;
+
+  const update = (next: PollState<T>) => onState((state = next));
+  const after = (ms: number, run: () => void) => timers.push(setTimeout(run, ms));
+  const cancel = () => {
+    timers.forEach(clearTimeout);
+    timers = [];
+    isDue = false;
+    pending?.abort();
+    pending = undefined;
+  };
+  const startIfVisible = () => isDue && (kind === 'probe' || !document.hidden) && start();
+  const startAfter = (ms: number) =>
+    after(ms, () => {
+      isDue = true;
+      startIfVisible();
+    });
+  const refreshAfter = (durationMs: number) =>
+    isRefreshed && startAfter(kind === 'costly' ? costlyPauseMs(durationMs, everyMs) : everyMs);
+  // A server that has become slow gets twice the time at each attempt.
+  const allowTwice = (durationMs: number) => {
+    if (kind === 'status' || kind === 'costly')
+      timeoutMs = Math.min(TIMEOUT_MAX_MS, Math.max(TIMEOUT_MS, 2 * durationMs));
+  };
+
+  const succeed = (value: T, durationMs: number) => {
+    shown?.abort();
+    [shown, pending] = [pending, undefined];
+    cancel();
+    [failures, usualMs] = [0, durationMs];
+    allowTwice(durationMs);
+    refreshAfter(durationMs);
+    update({ value, receivedMs: Date.now() });
+  };
+  const fail = (error: ApiError, durationMs: number) => {
+    cancel();
+    if (error.isTransient) startAfter(Math.min(RETRY_MAX_MS, RETRY_MS * ++failures));
+    else refreshAfter(durationMs);
+    update(error.isFinal ? { error } : { ...state, error, isOverdue: false });
+  };
+  const start = () => {
+    cancel();
+    const { signal } = (pending = new AbortController());
+    const beganMs = performance.now();
+    after(OVERDUE_MS + usualMs, () => update({ ...state, isOverdue: true }));
+    if (kind !== 'query') {
+      after(timeoutMs, () => {
+        allowTwice(timeoutMs);
+        fail(noResponse(), 0);
+      });
+    }
+    load(signal).then(
+      (value) => signal.aborted || succeed(value, performance.now() - beganMs),
+      (error) => signal.aborted || fail(asApiError(error), performance.now() - beganMs),
+    );
+  };
+
+  document.addEventListener('visibilitychange', startIfVisible);
+  start();
+  return {
+    stop: () => {
+      document.removeEventListener('visibilitychange', startIfVisible);
+      cancel();
+      shown?.abort();
+    },
+    retry: () => (state.error?.isTransient || state.isOverdue) && start(),
+    refresh: () => pending || start(),
+  };
+}
+
+/** A response of an unexpected shape must not end the refreshes. */
+function asApiError(error: unknown): ApiError {
+  return error instanceof ApiError ? error : new ApiError('failed', `The response cannot be read: ${error}`);
+}

@@ -1,0 +1,68 @@
+// The numbers beside the names of the pages. They come from the same routes as the pages.
+import { useEffect } from 'preact/hooks';
+import type { Alert } from '../alerts/rules-response';
+import { poll, type PollState } from '../api/poll';
+import { BACKGROUND, request } from '../api/request';
+import type { QueryData } from '../api/types';
+import { countOverdue, type Senders } from '../senders/senders-response';
+import type { TargetsResponse } from '../targets/targets-response';
+import type { Session } from '../tenants/session';
+import { isAllTenants } from '../tenants/tenant-choice';
+import { Observable } from './observable';
+
+const COUNTERS = { targets: countTargetsDown, alerts: countAlertsFiring, senders: countSitesOverdue };
+
+type Counted = keyof typeof COUNTERS;
+
+/** `?` while a count cannot be refreshed. */
+export const badgeCounts = new Observable<Partial<Record<Counted, number | '?'>>>({});
+
+/** The area whose open page has loaded the count itself. */
+let countedByPage: Counted | undefined;
+
+function setCount(area: Counted, count: number | '?'): void {
+  badgeCounts.setIfChanged({ ...badgeCounts.value, [area]: count });
+}
+
+/** Returns what ends the requests. */
+export function watchBadgeCounts({ chosen }: Session): () => void {
+  const hasOneTenant = chosen.length <= 1 && !isAllTenants(chosen);
+  const areas: Counted[] = hasOneTenant ? ['targets', 'alerts', 'senders'] : ['targets', 'alerts'];
+  const pollers = areas.map((area) => {
+    const onState = ({ value = 0, error, isOverdue }: PollState<number>) => {
+      if (area !== countedByPage) setCount(area, error?.isTransient || isOverdue ? '?' : value);
+    };
+    return poll(COUNTERS[area], onState, { kind: 'probe' });
+  });
+  return () => pollers.forEach(({ stop }) => stop());
+}
+
+/** Makes the badge of the open page show that page's count, so that the two never differ. */
+export function useBadgeCount(area: Counted, count: number | undefined): void {
+  useEffect(() => {
+    if (count === undefined) return;
+    countedByPage = area;
+    setCount(area, count);
+    return () => {
+      if (countedByPage === area) countedByPage = undefined;
+    };
+  }, [area, count]);
+}
+
+/** The query costs next to nothing, but also finds the targets of senders. */
+async function countTargetsDown(signal: AbortSignal): Promise<number> {
+  const down = await request<QueryData>('query', { query: 'count(up == 0)' }, signal, BACKGROUND);
+  if (!down.data.result.length) return 0;
+  const params = { state: 'active', health: 'down', discoveredLabels: 'false' };
+  return (await request<TargetsResponse>('targets', params, signal)).data.activeTargets.length;
+}
+
+/** Not the series `ALERTS`, which senders write too. */
+async function countAlertsFiring(signal: AbortSignal): Promise<number> {
+  const { data } = await request<{ alerts: Alert[] }>('alerts', {}, signal);
+  return data.alerts.filter(({ state }) => state === 'firing').length;
+}
+
+async function countSitesOverdue(signal: AbortSignal): Promise<number> {
+  return countOverdue((await request<Senders>('status/senders', {}, signal)).data);
+}

@@ -1,0 +1,202 @@
+// No page shows old data as current: a real server behind a proxy that cuts, hangs and fails responses.
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { startExporter } from './lab/exporter.mjs';
+import { FAULTS, startFaultyProxy } from './lab/faulty-proxy.mjs';
+import { Narthex } from './lab/narthex.mjs';
+import { describePage, hasResult, queryPath, see, seeGraph, until } from './lab/page-test.mjs';
+import { remoteWrite } from './lab/remote-write.mjs';
+
+let exporter;
+let proxy;
+
+const job = (name, more = '') =>
+  `  - { job_name: ${name}, static_configs: [{ targets: ["127.0.0.1:${exporter.address().port}"] }], ${more} }\n`;
+const DROP = 'relabel_configs: [{ action: drop }]';
+const configuration = () => `
+global: { scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s }
+rule_files: [rules.yml]
+scrape_configs:
+${job('node')}${job('unwanted', DROP)}`;
+
+async function start() {
+  exporter = await startExporter();
+  const files = { 'rules.yml': 'groups: [{ name: g, rules: [{ alert: Paged, expr: page_me }] }]' };
+  const narthex = await Narthex.start({ configuration, files });
+  await until(() => hasResult(narthex, 'node_load1'));
+  proxy = await startFaultyProxy(narthex.url);
+  return narthex;
+}
+
+const check = describePage(start, async (narthex) => {
+  proxy.close();
+  exporter.close();
+  exporter.closeAllConnections();
+  await narthex.remove();
+});
+
+const OLD = 'This page shows old data';
+
+/** Runs in the page. Counts the requests whose response it has not read yet. */
+function countPending() {
+  window.pendingCount = 0;
+  const counted = (original) =>
+    function (...parameters) {
+      window.pendingCount++;
+      return original.apply(this, parameters).finally(() => window.pendingCount--);
+    };
+  window.fetch = counted(window.fetch);
+  Response.prototype.text = counted(Response.prototype.text);
+}
+
+/** Waits until only hanging requests are pending. */
+function settle(page) {
+  return until(async () => (await page.evaluate(() => window.pendingCount)) === proxy.hangingCount);
+}
+
+async function pass(page, ms) {
+  await page.clock.fastForward(ms);
+  await settle(page);
+}
+
+/** Opens a page, and stops its clock just after a refresh. So each response takes no time, however busy the machine is. */
+async function openPaused(page, path, text) {
+  proxy.heal();
+  await page.addInitScript(countPending);
+  await page.clock.install();
+  await page.goto(proxy.url + path);
+  await see(page, text);
+  await page.getByText(/^Updated/).waitFor();
+  await page.clock.pauseAt(Date.now() + 300e3);
+  await settle(page);
+  await pass(page, 300e3);
+  await seeCurrent(page);
+}
+
+function seeCurrent(page) {
+  return page.locator('body:not(:has(.banner))').getByText('Updated 0 s ago').waitFor();
+}
+
+/** Path, a text of the loaded page, and the route that it depends on. */
+const PAGES = [
+  ['query', 'node_load1', /^label\/__name__/],
+  ['targets', '1 target is up.', /^targets$/],
+  ['service-discovery', 'unwanted', /^targets$/],
+  ['senders', 'There are no senders.', /^status\/senders/],
+  ['alerts', '1 rule is evaluated.', /^rules/],
+  ['cluster', 'Narthex runs as a single process.', /^status\/cluster/],
+  ['series', 'node_cpu_seconds_total', /^status\/tsdb/],
+  ['series?show=usage', 'not queried since', /^status\/usage/],
+  ['series?show=churn', 'node_cpu_seconds_total', /^query$/],
+  ['status', 'Running for', /^status\/problems/],
+  ['status?show=queries', 'Most frequent', /^status\/queries/],
+  ['status?show=limits', 'Memory of the process', /^status\/limits/],
+  ['config', 'scrape_configs', /^status\/config/],
+  ['flags', '--config.file', /^status\/flags$/],
+];
+
+for (const [path, text, route] of PAGES) {
+  check(`${path} says within 15 s that its data is old, and recovers`, async (page) => {
+    await openPaused(page, path, text);
+    for (const fault of Object.keys(FAULTS)) {
+      proxy.fail(fault, route);
+      await pass(page, 10e3);
+      if (fault === 'hangs') await pass(page, 4900);
+      await see(page, OLD);
+      await see(page, /^Updated 1[04] s ago/);
+      await see(page, text);
+      assert.equal(await page.locator('main .ok').count(), 0, fault);
+      proxy.heal();
+      // The timeout.
+      if (fault === 'hangs') await pass(page, 6e3);
+      await pass(page, 10e3);
+      await seeCurrent(page);
+    }
+  });
+}
+
+check('a page whose first response fails loads by itself', async (page) => {
+  proxy.fail('cuts', /^rules/);
+  await page.goto(`${proxy.url}alerts`);
+  await see(page, 'Narthex is not responding.');
+  proxy.heal();
+  await see(page, '1 rule is evaluated.');
+});
+
+check('a graph says within 15 s that its server hangs', async (page) => {
+  proxy.heal();
+  await page.clock.install();
+  await page.goto(proxy.url + queryPath('node_load1', { range_input: '5m' }));
+  await seeGraph(page);
+  proxy.fail('hangs', /./);
+  await page.clock.runFor(15e3);
+  await see(page, OLD);
+  await page.getByRole('link', { name: 'Alerts ?' }).waitFor();
+});
+
+check('a result belongs to the expression above it, and a failed query is retried', async (page) => {
+  proxy.heal();
+  await page.goto(proxy.url + queryPath('node_load1', { range_input: '5m' }));
+  await seeGraph(page);
+  await page.getByText('More').click();
+  for (const [index, fault] of Object.keys(FAULTS).entries()) {
+    proxy.fail(fault, /^query$/);
+    await page.locator('.cm-content').fill(`vector(${7000 + index})`);
+    await page.getByRole('button', { name: 'Run' }).click();
+    await see(page, { cuts: 'No result yet', hangs: /^Running, /, fails: 'responded with status 500' }[fault]);
+    assert.equal(await page.locator('.row, .uplot, button:has-text("CSV")').count(), 0, fault);
+    proxy.heal();
+    if (fault === 'hangs') {
+      await page.getByRole('button', { name: 'Stop' }).click();
+      await page.getByRole('button', { name: 'Run' }).click();
+    }
+    await page.getByRole('row', { name: String(7000 + index) }).waitFor();
+    await seeGraph(page);
+  }
+  for (const fault of ['cuts', 'fails']) {
+    proxy.fail(fault, /^query_range/);
+    await page.getByRole('button', { name: 'Run' }).click();
+    await see(page, /^Last result:/);
+    await see(page, OLD);
+    proxy.heal();
+    await page.getByText(OLD).waitFor({ state: 'hidden' });
+  }
+});
+
+check('completes a metric that is newer than the page, and the values after the first 1,000', async (page, narthex) => {
+  await page.goto(narthex.url);
+  await page.waitForSelector('.cm-content:focus');
+  const proposes = async (typed, name) => {
+    await page.locator('.cm-content').fill('');
+    await page.keyboard.type(typed);
+    return page
+      .getByRole('option', { name })
+      .first()
+      .waitFor({ timeout: 2000 })
+      .then(
+        () => true,
+        () => false,
+      );
+  };
+  await until(() => proposes('node_lo', 'node_load1'));
+  const ids = [...Array.from({ length: 1100 }, (_, i) => `a${i}`), 'z.last'];
+  const series = ids.map((id) => [{ __name__: 'just_pushed', id }, 1]);
+  assert.ok((await remoteWrite(narthex.api, series)).ok);
+  await until(() => proposes('just_p', 'just_pushed'), 60_000);
+  await until(() => proposes('just_pushed{id="z.l', 'z.last'));
+});
+
+check('Dropped and Configuration follow a reload of the server', async (page, narthex) => {
+  await page.clock.install();
+  for (const [path, name] of Object.entries({ 'service-discovery': 'second', config: 'third' })) {
+    await page.goto(narthex.url + path);
+    await see(page, 'unwanted');
+    writeFileSync(join(narthex.folder, 'prometheus.yml'), configuration() + job(name, DROP));
+    narthex.process.kill('SIGHUP');
+    await until(async () => {
+      if (await page.getByText(name).count()) return true;
+      await page.clock.fastForward(2000);
+    }, 60_000);
+  }
+});
