@@ -159,7 +159,11 @@ check('a filter selects single alerts, and keeps the view', async (page, { url }
     assert.equal(await view(page, `Firing ${count}`).getAttribute('aria-checked'), 'true');
   }
   await rows(page, 'Rules').click();
+  await rows(page, 'Alerts').first().waitFor();
   assert.match((await rows(page, 'Alerts').allTextContents()).join('|'), /^[^|]*web-37[^|]*$/);
+  // The rule stays open.
+  await page.getByRole('searchbox').fill('host=web-38');
+  await rows(page, 'Alerts').getByText('web-38').waitFor();
 });
 
 check('filters flags, dashboards and label values', async (page, { api, url }) => {

@@ -62,6 +62,7 @@ check('shows each tenant its own series, targets and alerts, and an operator all
   }
   const stock = (tenant) => `${url}${queryPath('stock', { tab: 'table' })}&tenant=${tenant}`;
   await page.goto(stock('team-a'));
+  await see(page, 'You need a token to read the tenant team-a.');
   await signIn(page, 'a');
   await see(page, 'apples');
   assert.equal(await page.getByText('bananas').count(), 0);

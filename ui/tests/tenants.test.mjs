@@ -149,7 +149,8 @@ check('shows an operator the server, and the limits and pairs of all', async (pa
   await see(page, 'tenants.yml');
   await area(page, 'Cluster').click();
   await see(page, 'Data directory');
-  assert.deepEqual([...withTenant], ['query']);
+  // Only the badges are about the tenant.
+  assert.deepEqual([...withTenant].sort(), ['alerts', 'query', 'status/senders']);
 });
 
 check('tells a tenant on every page that its series are rejected', async (page, { trusting: { url } }) => {

@@ -1,4 +1,5 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
+import { keepingOpenRows } from './open-row';
 
 const DELAY_MS = 80;
 const SYNTAX = 'word  -word  "a phrase"  label=prefix  label="value"  label!="value"  label=~"regex"';
@@ -26,7 +27,7 @@ export function FilterField({ name, value, onChange }: FilterFieldProps) {
   useEffect(() => () => clearTimeout(timer.current), []);
   const passOn = (next: string) => {
     passedOn.current.push(next);
-    latest.current(next);
+    keepingOpenRows(() => latest.current(next));
   };
   const type = (next: string) => {
     setText(next);

@@ -16,3 +16,10 @@ export function useOpenRow<T>(rows: T[], keyOf: (row: T) => string, parameter?: 
   };
   return [index, open];
 }
+
+/** Runs what writes a new address, and carries the open rows over to it. Their parameters begin with `open_`. */
+export function keepingOpenRows(writeAddress: () => void): void {
+  const open = [...new URLSearchParams(searchOf(address.value))].filter(([name]) => name.startsWith('open_'));
+  writeAddress();
+  for (const [name, id] of open) setParameter(name, id);
+}

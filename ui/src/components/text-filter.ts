@@ -61,8 +61,10 @@ export function textFilter(filter: string): RowFilter {
 function finderOf([label, test, value]: Term): (text: string, labels: [string, string][]) => boolean {
   const [name, wanted] = [label.toLowerCase(), value.toLowerCase()];
   if (test === 'contains') {
+    // Not a part of a label's name: `board` would find all rows with a `dashboard`.
     return (text, labels) =>
-      text.includes(wanted) || labels.some((pair) => pair.join('=').toLowerCase().includes(wanted));
+      text.includes(wanted) ||
+      labels.some(([key, one]) => key.toLowerCase() === wanted || one.toLowerCase().includes(wanted));
   }
   const regex = test === 'regex' ? compile(value) : undefined;
   const accepts = (found: string) =>

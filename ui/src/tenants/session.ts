@@ -67,18 +67,29 @@ const DEFAULT_RIGHTS = ['read', 'write', 'rules', 'admin', 'upload', 'backup'];
 export async function readTenantsStatus(
   token?: string,
   tenantHeader?: string,
-  signal?: AbortSignal,
+  options?: RequestInit,
 ): Promise<TenantsStatus> {
   const headers = headersFor('status/tenants', { token, tenantHeader, isOperator: false });
-  const response = await send('api/v1/status/tenants', { headers, signal, cache: 'no-store' });
-  const { data } = await readEnvelope<TenantsStatus & { anonymous?: boolean }>(response);
+  const response = await send('api/v1/status/tenants', { ...options, headers, cache: 'no-store' });
+  const { data } = await readEnvelope<TenantsStatus>(response);
   return data.anonymous ? { ...data, tenants: [{ name: data.default, rights: DEFAULT_RIGHTS }] } : data;
+}
+
+/** The server's 401 would open the browser's password dialog, although a tenant needs a token. */
+function readWithoutPrompt(tenantHeader: string | undefined, signal: AbortSignal): Promise<TenantsStatus> {
+  return readTenantsStatus(undefined, tenantHeader, { signal, credentials: 'omit', redirect: 'manual' }).catch(
+    (error) => {
+      if (error instanceof ApiError && error.isFinal) throw error;
+      // A gateway may need its cookie.
+      return readTenantsStatus(undefined, tenantHeader, { signal });
+    },
+  );
 }
 
 async function readSession(token: string | undefined, named: string[], signal: AbortSignal): Promise<Session> {
   let known: Session = { hasTenants: true, isOperator: false, token, readable: [], chosen: named, isDefault: false };
   try {
-    const status = await readTenantsStatus(token, undefined, signal);
+    const status = await readTenantsStatus(token, undefined, { signal });
     if (!status.enabled) return WITHOUT_TENANTS;
     const readable = readableTenants(status);
     const chosen = chooseTenants(status, named);
@@ -95,7 +106,11 @@ async function readSession(token: string | undefined, named: string[], signal: A
     };
     // An operator's list is complete. For others, the server may refuse the header, or a gateway may replace it.
     const isDecided = status.operator || isAllTenants(chosen) || chosen.join('|') === readable.join('|');
-    const forChosen = isDecided ? status : await readTenantsStatus(token, tenantHeader, signal);
+    if (isDecided) return { ...known, refusal: refusalOf(status, chosen) };
+    const isAnonymous = !token && (status.anonymous || !status.tenants.length);
+    const forChosen = await (isAnonymous
+      ? readWithoutPrompt(tenantHeader, signal)
+      : readTenantsStatus(token, tenantHeader, { signal }));
     return { ...known, refusal: refusalOf(forChosen, chosen) };
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;

@@ -5,6 +5,8 @@ export interface TenantsStatus {
   enabled: boolean;
   operator: boolean;
   canReadAll?: boolean;
+  /** The request has no credentials, and may use the default tenant. */
+  anonymous?: boolean;
   default: string;
   tenants: { name: string; rights: string[] }[];
 }

@@ -79,7 +79,8 @@ export async function hasResult({ api }, expression) {
 /** Presses a button that copies, and returns the text. */
 export async function copy(page, name) {
   await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
-  await page.evaluate(() => navigator.clipboard.writeText(''));
+  // A test may take `writeText` away.
+  await page.evaluate(() => navigator.clipboard.writeText?.(''));
   await page.getByRole('button', { name }).click();
   const read = () => page.evaluate(() => navigator.clipboard.readText());
   await until(read);

@@ -93,7 +93,9 @@ function MetricTable({ names, metadata, onAsk }: MetricTableProps) {
   const metrics = useMemo(() => listMetrics(names, metadata), [names, metadata]);
   const shown = useMemo(() => {
     const matches = textFilter(filter);
-    return metrics.filter(({ name, type, help }) => matches([name, type, help], { __name__: name, name, type }));
+    return metrics.filter(({ name, type, help }) =>
+      matches([name, type, help], { __name__: name }, type ? { type } : {}),
+    );
   }, [metrics, filter]);
   return (
     <section>
