@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ::limits::shortened;
 use evaluator::{CancelOnDrop, EmptyQuery, EvaluateError, Evaluator, NamedTenant, QueryOutcome, QueryProgress};
@@ -53,6 +54,8 @@ struct Run<'a> {
     first: TimestampMs,
     last: TimestampMs,
     deadline: Instant,
+    /// The time that all rules together may still spend on warm-ups beyond their first.
+    warm_up_budget: Duration,
     progress: QueryProgress,
     memory: Reservation,
     /// Stops the work on the pool when the request ends.
@@ -64,7 +67,8 @@ struct Run<'a> {
 
 pub(crate) async fn preview(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?.unwrap_or(DEFAULT_LIMIT);
-    let deadline = Instant::now() + params::timeout(form, api.options.query_timeout)?;
+    let timeout = params::timeout(form, api.options.query_timeout)?;
+    let deadline = Instant::now() + timeout;
     let group = Arc::new(load(api, form).await?);
     let (first, last) = evaluation_times(form, group.interval)?;
     let mut view = RequestView::from_form(api, form)?;
@@ -82,6 +86,7 @@ pub(crate) async fn preview(api: &Api, form: &Form) -> ApiResult {
         first,
         last,
         deadline,
+        warm_up_budget: timeout / 4,
         progress,
         memory: api.reservation(&form.caller),
         interrupt: CancelOnDrop(Interrupt::default()),
@@ -231,7 +236,9 @@ impl Run<'_> {
         let first_query = query::query_params(self.api, self.form, preview.query(self.first, 1))?;
         let expr = super::blocked::check(self.api, self.form, rule.query.as_bytes(), rule.expr.clone()).await?;
         usage::record(self.api, self.form, expr, &first_query).await?;
-        let preview = self.warm_up(index, episodes_max, preview).await?;
+        let began = Instant::now();
+        let preview = self.warm_up(index, episodes_max, preview).await;
+        self.warm_up_budget = self.warm_up_budget.saturating_sub(began.elapsed());
         let preview = self.evaluate_all(rule, preview, self.first, self.last).await?;
         let outcome = self.api.compute(move || preview.finish()).await??;
         for metric in rule.metric_names().into_iter().filter(|_| !rule.may_be_empty()) {
@@ -273,17 +280,13 @@ impl Run<'_> {
 
     /// Evaluates ever longer times before the range, until the alerts at its start do not depend on earlier ones. If
     /// that takes too long or fails, returns the longest warm-up so far, or `preview`, with a warning.
-    async fn warm_up(
-        &mut self,
-        index: usize,
-        episodes_max: usize,
-        mut preview: AlertPreview,
-    ) -> Result<AlertPreview, ApiError> {
+    async fn warm_up(&mut self, index: usize, episodes_max: usize, mut preview: AlertPreview) -> AlertPreview {
         let group = Arc::clone(&self.group);
         let rule = &group.rules[index];
         let interval = group.interval;
-        // The range keeps most of the timeout.
-        let deadline = Instant::now() + self.deadline.saturating_duration_since(Instant::now()) / 4;
+        // The first warm-up decides whether an alert fires at the start, so it runs even if the budget is spent.
+        let began = Instant::now();
+        let mut deadline = began + self.deadline.saturating_duration_since(began) / 4;
         let count_min = (preview.warm_up_min().0 / interval.0).min(EVALUATIONS_MAX);
         let mut more = WARM_UP_FIRST;
         let mut known_since = self.first;
@@ -294,9 +297,9 @@ impl Run<'_> {
             let evaluated = self.evaluate_all(rule, longer, from, self.first - interval);
             // Cancel-safe because it only reads.
             match tokio::time::timeout_at(deadline, evaluated).await {
-                Ok(Ok(longer)) if longer.is_settled() || from.0 == 0 => return Ok(longer),
+                Ok(Ok(longer)) if longer.is_settled() || from.0 == 0 => return longer,
                 Ok(Ok(longer)) => (preview, known_since) = (longer, from),
-                Ok(Err(error)) if error.error_type != ErrorType::Execution => return Err(error),
+                // The range may be readable although older data is not. Any other error recurs there.
                 Ok(Err(_)) | Err(_) => more = WARM_UP_MAX,
             }
             if more == WARM_UP_MAX {
@@ -308,8 +311,9 @@ impl Run<'_> {
                 break;
             }
             more = WARM_UP_MAX.min(more * WARM_UP_GROWTH);
+            deadline = deadline.min(began + self.warm_up_budget);
         }
-        Ok(preview)
+        preview
     }
 
     /// A query that is too large is repeated with fewer steps. So is one that fails, down to the single evaluations

@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 
+use model::TimestampMs;
 use querier::ApiOptions;
 use serde_json::{Value, json};
+use storage::SelectError;
 
 use crate::global_view::store;
 use crate::store::MemoryStore;
@@ -77,6 +79,20 @@ async fn an_alert_that_is_older_than_the_longest_warm_up_fires_with_a_warning() 
     assert_eq!(response["data"]["rules"][0]["firingSeconds"], 60, "{response}");
     let warning = "alerts of A may have begun earlier than shown: the preview looks back to 1970-01-02T03:28:20Z";
     assert_eq!(response["warnings"], json!([warning]));
+}
+
+#[tokio::test]
+async fn old_data_that_fails_or_hangs_only_shortens_the_warm_ups_of_a_group() {
+    for error in [Some(SelectError::Unavailable("the store".to_owned())), None] {
+        let mut stored = store(&["m 1x999"]);
+        stored.broken_before = Some((TimestampMs(8_000_000), error));
+        let (address, _) = start_with(stored, ApiOptions::default()).await;
+        let rules: Vec<String> = (0..40).map(|index| format!("{{alert: A{index}, expr: m, for: 1m}}")).collect();
+        let response = preview(address, &rules.join(", "), "start=9000&end=9060&timeout=20").await;
+        assert_eq!(response["data"]["rules"][39]["firingSeconds"], 60, "{response}");
+        let warning = response["warnings"][0].as_str().unwrap();
+        assert!(warning.starts_with("alerts of A0 may have begun earlier"), "{response}");
+    }
 }
 
 #[tokio::test]

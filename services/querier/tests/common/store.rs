@@ -28,6 +28,8 @@ type Samples = BTreeMap<i64, Sample>;
 pub(crate) struct MemoryStore {
     series: BTreeMap<SeriesId, (Labels, Samples)>,
     exemplars: BTreeMap<Labels, Vec<Exemplar>>,
+    /// A request that reaches before this time fails with the error, or hangs without one.
+    pub(crate) broken_before: Option<(TimestampMs, Option<SelectError>)>,
 }
 
 /// Small enough that the data has several chunks per series, and `select` returns several batches.
@@ -165,6 +167,9 @@ fn histogram_chunks(run: &[(i64, &Sample)]) -> Vec<Chunk> {
 impl Queryable for MemoryStore {
     fn select(&self, request: SelectRequest) -> Selection {
         let range = request.range;
+        if let Some((_, error)) = self.broken_before.as_ref().filter(|(before, _)| range.mint < *before) {
+            return stream::iter(error.clone().map(Err)).chain(stream::pending()).boxed().into();
+        }
         let overlapping = |samples: &Samples| {
             let mut chunks = chunks(samples);
             chunks.retain(|c| c.mint < range.maxt && range.mint <= c.maxt);
