@@ -124,6 +124,37 @@ check('a page whose first response fails loads by itself', async (page) => {
   await see(page, '1 rule is evaluated.');
 });
 
+check('the title of a hidden Alerts page counts a new alert', async (page, narthex) => {
+  await page.clock.install();
+  await page.goto(`${narthex.url}alerts`);
+  await see(page, '1 rule is evaluated.');
+  await page.evaluate(() => Object.defineProperty(document, 'hidden', { value: true }));
+  // The page takes its count before the alert fires.
+  await page.clock.runFor(1000);
+  await page.route('**/api/v1/alerts', (route) =>
+    route.fulfill({ json: { status: 'success', data: { alerts: [{ state: 'firing' }] } } }),
+  );
+  await until(async () => {
+    await page.clock.fastForward(1000);
+    return (await page.title()).startsWith('(1) Alerts');
+  }, 60_000);
+});
+
+check('a badge does not claim that nothing fires while a ruler does not respond', async (page, { url }) => {
+  const json = { status: 'success', data: { alerts: [], groups: [] }, warnings: ['ruler-1 has not responded'] };
+  await page.route(/api\/v1\/(alerts|rules)\b/, (route) => route.fulfill({ json }));
+  await page.goto(`${url}flags`);
+  const badge = page.getByRole('link', { name: 'Alerts ?' });
+  await badge.click();
+  await see(page, 'No rule is known.');
+  await badge.waitFor();
+});
+
+check('a filter of dropped targets ignores the case of a job', async (page, { url }) => {
+  await page.goto(`${url}service-discovery?search=job="UNWANTED"`);
+  await page.getByRole('row', { name: /^unwanted/ }).waitFor();
+});
+
 check('a graph says within 15 s that its server hangs', async (page) => {
   proxy.heal();
   await page.clock.install();

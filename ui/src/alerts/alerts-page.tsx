@@ -40,7 +40,7 @@ export function AlertsPage() {
   const rules = useMemo(() => listRules(groups ?? []), [groups]);
   const matching = useMemo(() => matchingRules(rules, filter), [rules, filter]);
   const mayBeBlind = useMayBeBlind(response?.warnings);
-  useBadgeCount('alerts', groups && countAlerts(rules, 'firing'));
+  useBadgeCount('alerts', groups && countAlerts(rules, 'firing'), response?.warnings);
   if (!groups && error?.kind === 'missing')
     return <Headline tone="none">This server does not evaluate rules.</Headline>;
   if (!groups) return error ? <Failure error={error} subject="rules" /> : <div class="blank" />;

@@ -5,6 +5,10 @@ export const REFRESH_MS = 10e3;
 /** How much longer than the last one a request may take before the data counts as old. */
 export const OVERDUE_MS = 4e3;
 const TIMEOUT_MS = 10e3;
+/** A page has no data before its first response, so a slow one is worth the wait. */
+const FIRST_TIMEOUT_MS = 30e3;
+/** A hanging probe delays the recovery of all pages. */
+const PROBE_TIMEOUT_MAX_MS = 30e3;
 /** More than the default of `--query.timeout`. */
 const TIMEOUT_MAX_MS = 150e3;
 const RETRY_MS = 1e3;
@@ -16,7 +20,7 @@ const COSTLY_PAUSE_MAX_MS = 300e3;
 export interface PollOptions {
   /**
    * - `status`, the default: cheap, and refreshed.
-   * - `probe`: the same, but also in a hidden tab, and its timeout does not grow.
+   * - `probe`: the same, but also in a hidden tab, and its timeout stays short.
    * - `costly`: refreshed less often if it takes long.
    * - `once`: about a fixed time, so it is only retried.
    * - `query`: the same without a timeout, because the user can stop it.
@@ -62,7 +66,7 @@ export function poll<T>(
   let isDue = false;
   let failures = 0;
   let usualMs = 0;
-  let timeoutMs = kind === 'costly' || kind === 'once' ? TIMEOUT_MAX_MS : TIMEOUT_MS;
+  let timeoutMs = kind === 'probe' ? TIMEOUT_MS : kind === 'status' ? FIRST_TIMEOUT_MS : TIMEOUT_MAX_MS;
 
   const update = (next: PollState<T>) => onState((state = next));
   const after = (ms: number, run: () => void) => timers.push(setTimeout(run, ms));
@@ -83,8 +87,14 @@ export function poll<T>(
     isRefreshed && startAfter(kind === 'costly' ? costlyPauseMs(durationMs, everyMs) : everyMs);
   // A server that has become slow gets twice the time at each attempt.
   const allowTwice = (durationMs: number) => {
-    if (kind === 'status' || kind === 'costly')
-      timeoutMs = Math.min(TIMEOUT_MAX_MS, Math.max(TIMEOUT_MS, 2 * durationMs));
+    const maxMs = kind === 'probe' ? PROBE_TIMEOUT_MAX_MS : TIMEOUT_MAX_MS;
+    if (isRefreshed) timeoutMs = Math.min(maxMs, Math.max(TIMEOUT_MS, 2 * durationMs));
+  };
+  // A query that keeps running into the timeout of a gateway must not keep the server busy.
+  const retryAfter = (durationMs: number) => {
+    const pauseMs = Math.min(RETRY_MAX_MS, RETRY_MS * ++failures);
+    const isCostly = kind !== 'status' && kind !== 'probe' && durationMs > OVERDUE_MS;
+    startAfter(isCostly && failures > 1 ? costlyPauseMs(durationMs, pauseMs) : pauseMs);
   };
 
   const succeed = (value: T, durationMs: number) => {
@@ -98,7 +108,7 @@ export function poll<T>(
   };
   const fail = (error: ApiError, durationMs: number) => {
     cancel();
-    if (error.isTransient) startAfter(Math.min(RETRY_MAX_MS, RETRY_MS * ++failures));
+    if (error.isTransient) retryAfter(durationMs);
     else refreshAfter(durationMs);
     update(error.isFinal ? { error } : { ...state, error, isOverdue: false });
   };

@@ -15,12 +15,19 @@ const COUNTERS = { targets: countTargetsDown, alerts: countAlertsFiring, senders
 type Counted = keyof typeof COUNTERS;
 
 /** `?` while a count cannot be refreshed. */
-export const badgeCounts = new Observable<Partial<Record<Counted, number | '?'>>>({});
+type Count = number | '?';
+
+export const badgeCounts = new Observable<Partial<Record<Counted, Count>>>({});
 
 /** The area whose open page has loaded the count itself. */
-let countedByPage: Counted | undefined;
+let countedByPage: { area: Counted; count: Count } | undefined;
 
-function setCount(area: Counted, count: number | '?'): void {
+/** A warning means that a ruler or scraper has not responded. A missing badge would then claim that all is well. */
+function unlessPartial(count: number, warnings: string[]): Count {
+  return !count && warnings.length ? '?' : count;
+}
+
+function setCount(area: Counted, count: Count): void {
   badgeCounts.setIfChanged({ ...badgeCounts.value, [area]: count });
 }
 
@@ -29,38 +36,43 @@ export function watchBadgeCounts({ chosen }: Session): () => void {
   const hasOneTenant = chosen.length <= 1 && !isAllTenants(chosen);
   const areas: Counted[] = hasOneTenant ? ['targets', 'alerts', 'senders'] : ['targets', 'alerts'];
   const pollers = areas.map((area) => {
-    const onState = ({ value = 0, error, isOverdue }: PollState<number>) => {
-      if (area !== countedByPage) setCount(area, error?.isTransient || isOverdue ? '?' : value);
+    const onState = ({ value = 0, error, isOverdue }: PollState<Count>) => {
+      // A page is not refreshed in a hidden tab.
+      if (area === countedByPage?.area && !document.hidden) return setCount(area, countedByPage.count);
+      setCount(area, error?.isTransient || error?.kind === 'timeout' || isOverdue ? '?' : value);
     };
-    return poll(COUNTERS[area], onState, { kind: 'probe' });
+    // The title of a hidden tab shows only the alerts.
+    return poll(COUNTERS[area], onState, { kind: area === 'alerts' ? 'probe' : 'status' });
   });
   return () => pollers.forEach(({ stop }) => stop());
 }
 
 /** Makes the badge of the open page show that page's count, so that the two never differ. */
-export function useBadgeCount(area: Counted, count: number | undefined): void {
+export function useBadgeCount(area: Counted, found: number | undefined, warnings: string[] = []): void {
+  const count = found === undefined ? undefined : unlessPartial(found, warnings);
   useEffect(() => {
     if (count === undefined) return;
-    countedByPage = area;
+    countedByPage = { area, count };
     setCount(area, count);
     return () => {
-      if (countedByPage === area) countedByPage = undefined;
+      if (countedByPage?.area === area) countedByPage = undefined;
     };
   }, [area, count]);
 }
 
 /** The query costs next to nothing, but also finds the targets of senders. */
-async function countTargetsDown(signal: AbortSignal): Promise<number> {
+async function countTargetsDown(signal: AbortSignal): Promise<Count> {
   const down = await request<QueryData>('query', { query: 'count(up == 0)' }, signal, BACKGROUND);
   if (!down.data.result.length) return 0;
   const params = { state: 'active', health: 'down', discoveredLabels: 'false' };
-  return (await request<TargetsResponse>('targets', params, signal)).data.activeTargets.length;
+  const { data, warnings } = await request<TargetsResponse>('targets', params, signal);
+  return unlessPartial(data.activeTargets.length, warnings);
 }
 
 /** Not the series `ALERTS`, which senders write too. */
-async function countAlertsFiring(signal: AbortSignal): Promise<number> {
-  const { data } = await request<{ alerts: Alert[] }>('alerts', {}, signal);
-  return data.alerts.filter(({ state }) => state === 'firing').length;
+async function countAlertsFiring(signal: AbortSignal): Promise<Count> {
+  const { data, warnings } = await request<{ alerts: Alert[] }>('alerts', {}, signal);
+  return unlessPartial(data.alerts.filter(({ state }) => state === 'firing').length, warnings);
 }
 
 async function countSitesOverdue(signal: AbortSignal): Promise<number> {

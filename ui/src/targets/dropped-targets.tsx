@@ -19,7 +19,7 @@ const SEARCH_DELAY_MS = 300;
 const poolOf = ({ scrapePool, discoveredLabels }: DroppedTarget) => scrapePool ?? discoveredLabels.job;
 
 /** `total` is more than can be listed if the configuration limits the list. */
-export function DroppedTargets({ filter, total }: { filter: string; total: number }) {
+export function DroppedTargets({ filter, total, jobs }: { filter: string; total: number; jobs: string[] }) {
   const isNarrow = useNarrowScreen();
   const [search, setSearch] = useState(filter);
   useEffect(() => {
@@ -34,7 +34,8 @@ export function DroppedTargets({ filter, total }: { filter: string; total: numbe
     kind: 'costly',
     params: {
       state: 'dropped',
-      scrapePool: job,
+      // Unlike a filter, this parameter is case-sensitive.
+      scrapePool: jobs.find((name) => name === job),
       droppedFilter: terms.length ? JSON.stringify(terms) : undefined,
       droppedOffset: offset,
       droppedLimit: PAGE_SIZE,

@@ -36,7 +36,7 @@ export function TargetsPage() {
   const targets = useMemo(() => filterTargets(response?.data.activeTargets ?? [], filter), [response, filter]);
   const jobs = useMemo(() => (response ? jobsOf(response.data) : []), [response]);
   const mayBeBlind = useMayBeBlind(response?.warnings);
-  useBadgeCount('targets', response?.data.activeTargets.filter(isDown).length);
+  useBadgeCount('targets', response?.data.activeTargets.filter(isDown).length, response?.warnings);
   if (!response) return error ? <Failure error={error} subject="targets" /> : <div class="blank" />;
 
   const all = response.data.activeTargets;
@@ -75,7 +75,9 @@ export function TargetsPage() {
           {filter ? `No target matches “${filter}”.` : 'No target is down.'}
         </Note>
       )}
-      {view === 'dropped' && <DroppedTargets filter={filter} total={droppedCount} />}
+      {view === 'dropped' && (
+        <DroppedTargets filter={filter} total={droppedCount} jobs={jobs.map(({ name }) => name)} />
+      )}
     </>
   );
 }
