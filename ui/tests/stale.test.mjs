@@ -150,6 +150,80 @@ check('a badge does not claim that nothing fires while a ruler does not respond'
   await badge.waitFor();
 });
 
+check('the Alerts badge loads a long list only if the series cannot stand in for it', async (page) => {
+  let [own, foreign, listCount] = [3000, 0, 0];
+  const respond = (route, data) => route.fulfill({ json: { status: 'success', data } });
+  await page.route('**/api/v1/alerts', (route) => {
+    listCount++;
+    return respond(route, { alerts: Array(own).fill({ state: 'firing' }) });
+  });
+  await page.route('**/api/v1/query', (route) => {
+    if (!route.request().postData().includes('ALERTS')) return route.fallback();
+    return respond(route, { resultType: 'vector', result: [{ metric: {}, value: [0, String(own + foreign)] }] });
+  });
+  await openPaused(page, 'flags', '--config.file');
+  const listsAfter = async (ms) => {
+    listCount = 0;
+    await pass(page, ms);
+    await page.getByRole('link', { name: `Alerts ${own} firing` }).waitFor();
+    return listCount;
+  };
+  assert.equal(await listsAfter(10e3), 0);
+  own++;
+  assert.equal(await listsAfter(10e3), 0);
+  foreign = 5;
+  assert.equal(await listsAfter(120e3), 1);
+  assert.equal(await listsAfter(10e3), 0);
+  own++;
+  assert.equal(await listsAfter(10e3), 1);
+});
+
+check(
+  'an outage adds no badge to Senders without sites, and keeps the navigation on one line',
+  async (page) => {
+    await openPaused(page, 'targets', '1 target is up.');
+    const height = async () => (await page.getByRole('navigation').boundingBox()).height;
+    const before = await height();
+    proxy.fail('fails', /./);
+    await pass(page, 10e3);
+    await see(page, OLD);
+    await page.getByRole('link', { name: 'Alerts ?', exact: true }).waitFor();
+    assert.equal(await page.locator('a[href=senders] .badge').count(), 0);
+    assert.equal(await height(), before);
+  },
+  { viewport: { width: 1100, height: 650 } },
+);
+
+check(
+  'three badges keep the navigation on one line',
+  async (page, { url }) => {
+    const responses = {
+      alerts: { alerts: Array(40).fill({ state: 'firing' }) },
+      query: { resultType: 'vector', result: [{ metric: {}, value: [0, '10'] }] },
+      'targets?*': { activeTargets: Array(10).fill({}) },
+      'status/senders': { sites: Array(10).fill({ state: 'silent' }), connections: [] },
+    };
+    for (const [path, data] of Object.entries(responses))
+      await page.route(`**/api/v1/${path}`, (route) => route.fulfill({ json: { status: 'success', data } }));
+    await page.goto(`${url}flags`);
+    for (const name of [/^Targets 10 +down/, /^Senders 10 +overdue/, /^Alerts 40 +firing/])
+      await page.getByRole('link', { name }).waitFor();
+    await see(page, /^Updated/);
+    assert.ok((await page.getByRole('navigation').boundingBox()).height < 60);
+  },
+  { viewport: { width: 1100, height: 650 } },
+);
+
+check('no count on Targets ignores the filter', async (page, { url }) => {
+  const view = (name) => page.getByRole('radio', { name, exact: true });
+  await page.goto(`${url}targets?search=job="node"`);
+  await Promise.all([view('Jobs').waitFor(), view('All 1').waitFor()]);
+  await view('Dropped').click();
+  await view('Dropped 0').waitFor();
+  await page.locator('.filter').fill('job="unwanted"');
+  await Promise.all([view('Dropped 1').waitFor(), view('All 0').waitFor()]);
+});
+
 check('a filter of dropped targets ignores the case of a job', async (page, { url }) => {
   await page.goto(`${url}service-discovery?search=job="UNWANTED"`);
   await page.getByRole('row', { name: /^unwanted/ }).waitFor();

@@ -1,6 +1,5 @@
 // The numbers beside the names of the pages. They come from the same routes as the pages.
 import { useEffect } from 'preact/hooks';
-import type { Alert } from '../alerts/rules-response';
 import { poll, type PollState } from '../api/poll';
 import { BACKGROUND, request } from '../api/request';
 import type { QueryData } from '../api/types';
@@ -8,7 +7,10 @@ import { countOverdue, type Senders } from '../senders/senders-response';
 import type { TargetsResponse } from '../targets/targets-response';
 import type { Session } from '../tenants/session';
 import { isAllTenants } from '../tenants/tenant-choice';
+import { firingCounter } from './firing-count';
 import { Observable } from './observable';
+
+const countFiring = firingCounter();
 
 const COUNTERS = { targets: countTargetsDown, alerts: countAlertsFiring, senders: countSitesOverdue };
 
@@ -36,10 +38,12 @@ export function watchBadgeCounts({ chosen }: Session): () => void {
   const hasOneTenant = chosen.length <= 1 && !isAllTenants(chosen);
   const areas: Counted[] = hasOneTenant ? ['targets', 'alerts', 'senders'] : ['targets', 'alerts'];
   const pollers = areas.map((area) => {
-    const onState = ({ value = 0, error, isOverdue }: PollState<Count>) => {
+    const onState = ({ value, error, isOverdue }: PollState<Count | undefined>) => {
       // A page is not refreshed in a hidden tab.
       if (area === countedByPage?.area && !document.hidden) return setCount(area, countedByPage.count);
-      setCount(area, error?.isTransient || error?.kind === 'timeout' || isOverdue ? '?' : value);
+      // Most servers have no sites, so none can be overdue.
+      if (area === 'senders' && value === undefined) return setCount(area, 0);
+      setCount(area, error?.isTransient || error?.kind === 'timeout' || isOverdue ? '?' : (value ?? 0));
     };
     // The title of a hidden tab shows only the alerts.
     return poll(COUNTERS[area], onState, { kind: area === 'alerts' ? 'probe' : 'status' });
@@ -69,12 +73,13 @@ async function countTargetsDown(signal: AbortSignal): Promise<Count> {
   return unlessPartial(data.activeTargets.length, warnings);
 }
 
-/** Not the series `ALERTS`, which senders write too. */
 async function countAlertsFiring(signal: AbortSignal): Promise<Count> {
-  const { data, warnings } = await request<{ alerts: Alert[] }>('alerts', {}, signal);
-  return unlessPartial(data.alerts.filter(({ state }) => state === 'firing').length, warnings);
+  const { count, warnings } = await countFiring(signal);
+  return unlessPartial(count, warnings);
 }
 
-async function countSitesOverdue(signal: AbortSignal): Promise<number> {
-  return countOverdue((await request<Senders>('status/senders', {}, signal)).data);
+/** Undefined without sites. */
+async function countSitesOverdue(signal: AbortSignal): Promise<number | undefined> {
+  const { data } = await request<Senders>('status/senders', {}, signal);
+  return countOverdue(data) || (data.sites.length ? 0 : undefined);
 }

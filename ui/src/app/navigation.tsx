@@ -1,4 +1,5 @@
 import { Icon } from '../components/icon';
+import { watchWidth } from '../components/narrow-screen';
 import type { Tone } from '../components/state';
 import { seriousOf, TONES, type Problem } from '../problems/problems';
 import { link } from './address';
@@ -13,6 +14,9 @@ interface Badge {
   tone: Tone;
   text: string;
 }
+
+/** The words of more than one badge would wrap the navigation. */
+const isTight = watchWidth(1270);
 
 function badgesOf(
   health: ServerHealth,
@@ -45,6 +49,7 @@ interface NavigationProps {
 /** At the top; on phones at the bottom, within reach of a thumb. */
 export function Navigation({ current, health, problems, isOperator, onHelp }: NavigationProps) {
   const badges = badgesOf(health, useObservable(badgeCounts), problems);
+  const isCrowded = useObservable(isTight) && Object.values(badges).filter(({ count }) => count).length > 1;
   const areas = AREAS.filter(({ onEveryNode, scope }) =>
     isOperator ? onEveryNode || health.answersQueries : scope !== 'operators' && health.answersQueries,
   );
@@ -61,7 +66,7 @@ export function Navigation({ current, health, problems, isOperator, onHelp }: Na
         <a key={id} href={link(id)} aria-current={id === current ? 'page' : undefined}>
           <Icon name={icon} />
           <span>{title}</span>
-          <BadgeMark badge={badges[id]} />
+          <BadgeMark badge={badges[id]} isShort={isCrowded} />
         </a>
       ))}
       <span class="space" />
@@ -73,12 +78,18 @@ export function Navigation({ current, health, problems, isOperator, onHelp }: Na
   );
 }
 
-function BadgeMark({ badge }: { badge?: Badge }) {
+function BadgeMark({ badge, isShort }: { badge?: Badge; isShort: boolean }) {
   if (!badge?.count) return null;
+  if (badge.count === '?')
+    return (
+      <b class="badge none" title={`It is not known how many are ${badge.text}`}>
+        ?
+      </b>
+    );
   return (
-    <b class={`badge ${badge.count === '?' ? 'none' : badge.tone}`}>
+    <b class={`badge ${badge.tone}`}>
       {badge.count}
-      <span class="word"> {badge.text}</span>
+      <span class={isShort ? 'unseen' : 'word'}> {badge.text}</span>
     </b>
   );
 }

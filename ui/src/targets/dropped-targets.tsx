@@ -18,8 +18,16 @@ const SEARCH_DELAY_MS = 300;
 
 const poolOf = ({ scrapePool, discoveredLabels }: DroppedTarget) => scrapePool ?? discoveredLabels.job;
 
-/** `total` is more than can be listed if the configuration limits the list. */
-export function DroppedTargets({ filter, total, jobs }: { filter: string; total: number; jobs: string[] }) {
+interface DroppedTargetsProps {
+  filter: string;
+  /** More than can be listed if the configuration limits the list. */
+  total: number;
+  jobs: string[];
+  /** Gets the number of targets that match `filter`; undefined while it is not known. */
+  onMatches: (count: number | undefined) => void;
+}
+
+export function DroppedTargets({ filter, total, jobs, onMatches }: DroppedTargetsProps) {
   const isNarrow = useNarrowScreen();
   const [search, setSearch] = useState(filter);
   useEffect(() => {
@@ -41,6 +49,11 @@ export function DroppedTargets({ filter, total, jobs }: { filter: string; total:
       droppedLimit: PAGE_SIZE,
     },
   });
+  const matchCount = search === filter ? (value?.data.droppedMatches ?? value?.data.droppedTargets.length) : undefined;
+  useEffect(() => {
+    onMatches(matchCount);
+    return () => onMatches(undefined);
+  }, [matchCount]);
   const response = value ?? previous;
   if (!total) return <Note>Relabeling dropped no target that was discovered.</Note>;
   if (!response) return error ? <Failure error={error} subject="dropped targets" /> : <div class="blank" />;

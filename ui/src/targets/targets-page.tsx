@@ -1,4 +1,4 @@
-import { useMemo } from 'preact/hooks';
+import { useMemo, useState } from 'preact/hooks';
 import { address, link, pageOf, replaceAddress, useSearch } from '../app/address';
 import { useApi } from '../api/use-api';
 import { useBadgeCount } from '../app/badge-counts';
@@ -35,6 +35,7 @@ export function TargetsPage() {
   });
   const targets = useMemo(() => filterTargets(response?.data.activeTargets ?? [], filter), [response, filter]);
   const jobs = useMemo(() => (response ? jobsOf(response.data) : []), [response]);
+  const [droppedMatches, setDroppedMatches] = useState<number>();
   const mayBeBlind = useMayBeBlind(response?.warnings);
   useBadgeCount('targets', response?.data.activeTargets.filter(isDown).length, response?.warnings);
   if (!response) return error ? <Failure error={error} subject="targets" /> : <div class="blank" />;
@@ -55,10 +56,12 @@ export function TargetsPage() {
           name="Show"
           value={view}
           options={[
-            { id: 'jobs', label: 'Jobs', count: jobs.length },
+            // This view has no filter.
+            { id: 'jobs', label: 'Jobs', count: filter ? undefined : jobs.length },
             { id: 'down', label: 'Down', count: downCount, tone: downCount ? 'bad' : undefined },
             { id: 'all', label: 'All', count: targets.length },
-            { id: 'dropped', label: 'Dropped', count: droppedCount || undefined },
+            // Only the open view has the server search the dropped targets, which is costly.
+            { id: 'dropped', label: 'Dropped', count: filter ? droppedMatches : droppedCount || undefined },
           ]}
           onChange={show}
         />
@@ -76,7 +79,12 @@ export function TargetsPage() {
         </Note>
       )}
       {view === 'dropped' && (
-        <DroppedTargets filter={filter} total={droppedCount} jobs={jobs.map(({ name }) => name)} />
+        <DroppedTargets
+          filter={filter}
+          total={droppedCount}
+          jobs={jobs.map(({ name }) => name)}
+          onMatches={setDroppedMatches}
+        />
       )}
     </>
   );
