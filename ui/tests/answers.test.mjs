@@ -212,6 +212,22 @@ check('a lone spike stands out of a density plot', async (page, { url }) => {
   await look(page, 'spike');
 });
 
+check('a graph that is drawn again frees the earlier ones', async (page, { url }) => {
+  await page.goto(url + graph('queue'));
+  await seeGraph(page);
+  await page.evaluate(() => (window.plots = []));
+  for (let count = 0; count < 8; count++) {
+    await page.evaluate(() => window.plots.push(new WeakRef(document.querySelector('.uplot'))));
+    await page.getByRole('button', { name: 'Run' }).click();
+    await page.waitForFunction(() => ![null, window.plots.at(-1).deref()].includes(document.querySelector('.uplot')));
+  }
+  const session = await page.context().newCDPSession(page);
+  await until(async () => {
+    await session.send('HeapProfiler.collectGarbage');
+    return page.evaluate(() => window.plots.filter((plot) => plot.deref()).length <= 3);
+  });
+});
+
 check('a series that has ended has no value', async (page, { url }) => {
   await page.goto(url + graph('ended'));
   await seeGraph(page);

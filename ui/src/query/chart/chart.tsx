@@ -54,12 +54,7 @@ export function Chart(props: ChartProps) {
       end,
       width,
       height,
-      onPointer: (next) => {
-        setPointer(next);
-        latest.current.onColumn(next?.column);
-      },
-      onZoom: (from, to) => latest.current.onZoom(from, to),
-      onSelect: (row) => latest.current.onSelect(row),
+      ...handlersOf(latest, setPointer),
     });
     created.over.append(overlay.current!);
     setPlot(created);
@@ -81,6 +76,18 @@ export function Chart(props: ChartProps) {
       {pointer && plot && <Tooltip content={content} pointer={pointer} plot={plot} />}
     </div>
   );
+}
+
+/** Closures made in `Chart` would hold its `plot`, so that each plot would keep all earlier ones in memory. */
+function handlersOf(latest: { current: ChartProps }, setPointer: (pointer: Pointer | undefined) => void) {
+  return {
+    onPointer: (pointer: Pointer | undefined) => {
+      setPointer(pointer);
+      latest.current.onColumn(pointer?.column);
+    },
+    onZoom: (start: number, end: number) => latest.current.onZoom(start, end),
+    onSelect: (row: number) => latest.current.onSelect(row),
+  };
 }
 
 function drawingOf(content: ChartContent, width: number, height: number): Drawing {
