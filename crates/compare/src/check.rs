@@ -1,5 +1,6 @@
 //! Runs one query on both servers, and explains a difference.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::TimestampMs;
@@ -8,10 +9,13 @@ use promql::duration::NS_PER_MS;
 
 use crate::difference::{ComparisonOptions, Difference};
 use crate::plan::PlannedAction;
+use crate::reason::{Failure, ServerErrors, SkipReason};
 use crate::result::QueryResult;
 use crate::run::Options;
 use crate::scope::ComparisonScope;
-use crate::server::{self, EvaluationTimes, QueryError, Servers};
+use crate::selectors::operands;
+use crate::series::SeriesComparison;
+use crate::server::{self, EvaluationTimes, Servers};
 use crate::window::{SelectorWindow, windows};
 
 pub(crate) enum ComparisonVerdict {
@@ -23,16 +27,39 @@ pub(crate) enum ComparisonVerdict {
         raw: RawSamples,
         warnings: Vec<String>,
     },
+    /// The query reads series of these metrics that only one server has.
+    DifferentSeries(BTreeSet<String>),
+    /// There is no result, but both servers have the same series for the query. A healthy alert is such a query.
+    EmptyWithEqualSeries,
     Empty,
-    Failed(String),
-    Skipped(String),
+    Failed(Failure),
+    Skipped(SkipReason),
+}
+
+impl ComparisonVerdict {
+    /// Adds what is known of the series of one selector of the query.
+    pub(crate) fn with_series(self, series: &Result<SeriesComparison, ServerErrors>) -> ComparisonVerdict {
+        match (self, series) {
+            (verdict @ (Self::Different { .. } | Self::Failed(_)), _) => verdict,
+            (Self::DifferentSeries(mut metrics), series) => {
+                metrics.extend(series.iter().flat_map(|series| series.differences.keys().cloned()));
+                Self::DifferentSeries(metrics)
+            }
+            (_, Err(errors)) => Self::Failed(Failure::Series(errors.clone())),
+            (_, Ok(series)) if !series.differences.is_empty() => {
+                Self::DifferentSeries(series.differences.keys().cloned().collect())
+            }
+            (Self::Empty, Ok(series)) if series.has_series => Self::EmptyWithEqualSeries,
+            (verdict, Ok(_)) => verdict,
+        }
+    }
 }
 
 /// The samples that a query reads for its first differing point.
 pub(crate) enum RawSamples {
     Equal,
     Different(Difference),
-    Unknown(String),
+    Unknown(ServerErrors),
 }
 
 #[derive(Clone, Copy)]
@@ -49,18 +76,17 @@ pub(crate) struct Checker<'a> {
 
 impl Checker<'_> {
     /// Also returns the latencies, if both servers have returned a result.
-    pub(crate) fn check(&self, text: &str, action: &PlannedAction) -> (ComparisonVerdict, Option<Latencies>) {
+    pub(crate) fn check(&self, action: &PlannedAction) -> (ComparisonVerdict, Option<Latencies>) {
         let verdict = match action {
             PlannedAction::Skip(reason) => ComparisonVerdict::Skipped(reason.clone()),
-            PlannedAction::Fail(reason) => ComparisonVerdict::Failed(reason.clone()),
-            PlannedAction::Invalid(reason) => {
-                let of_reference =
-                    server::query(&self.servers.reference, text, EvaluationTimes::Instant(self.scope.end));
-                failure(Some(QueryError::Rejected { status: 400, reason: reason.clone() }), of_reference.err())
-            }
+            PlannedAction::Fail(failure) => ComparisonVerdict::Failed(failure.clone()),
+            PlannedAction::CompareOnlySeries => ComparisonVerdict::Empty,
             PlannedAction::Compare { expr, times } => match self.query_both(expr, *times) {
                 Ok((results, latencies)) => return (self.compare(expr, *times, results), Some(latencies)),
-                Err((of_narthex, of_reference)) => failure(of_narthex, of_reference),
+                Err(errors) if errors.is_same_rejection() => {
+                    ComparisonVerdict::Skipped(SkipReason::RejectedByBoth(errors))
+                }
+                Err(errors) => ComparisonVerdict::Failed(Failure::Query(errors)),
             },
         };
         (verdict, None)
@@ -105,7 +131,7 @@ impl Checker<'_> {
         if !has_ranking(expr) {
             return is_equal(&self.query_both(expr, times).ok()?.0).then_some(0);
         }
-        let below = expr.children().map(|child| self.count_ties(child, times)).sum::<Option<usize>>()?;
+        let below = operands(expr).into_iter().map(|child| self.count_ties(child, times)).sum::<Option<usize>>()?;
         if below > 0 || !is_ranking(expr) {
             return Some(below);
         }
@@ -119,7 +145,7 @@ impl Checker<'_> {
             let mut results =
                 match self.query_both(&raw_selector(&window), EvaluationTimes::Instant(at - window.newest)) {
                     Ok((results, _)) => results,
-                    Err((of_narthex, of_reference)) => return RawSamples::Unknown(describe(of_narthex, of_reference)),
+                    Err(errors) => return RawSamples::Unknown(errors),
                 };
             // Prometheus 2 includes the start of a range, and Prometheus 3 does not.
             for series in results.iter_mut().flat_map(|result| &mut result.series) {
@@ -132,41 +158,17 @@ impl Checker<'_> {
         RawSamples::Equal
     }
 
-    /// Narthex comes first in the results and in the errors.
-    fn query_both(
-        &self,
-        expr: &Expr,
-        times: EvaluationTimes,
-    ) -> Result<([QueryResult; 2], Latencies), (Option<QueryError>, Option<QueryError>)> {
+    /// Narthex comes first in the results.
+    fn query_both(&self, expr: &Expr, times: EvaluationTimes) -> Result<([QueryResult; 2], Latencies), ServerErrors> {
         let of_narthex = server::timed_query(&self.servers.narthex, &self.scope.for_narthex(expr), times);
         let of_reference = server::timed_query(&self.servers.reference, &self.scope.for_reference(expr), times);
-        match (of_narthex, of_reference) {
-            (Ok((first, narthex)), Ok((second, reference))) => Ok(([first, second], Latencies { narthex, reference })),
-            (of_narthex, of_reference) => Err((of_narthex.err(), of_reference.err())),
-        }
+        let [(first, narthex), (second, reference)] = ServerErrors::join(of_narthex, of_reference)?;
+        Ok(([first, second], Latencies { narthex, reference }))
     }
 
     fn comparison(&self) -> ComparisonOptions<'_> {
         ComparisonOptions { ignored_labels: &self.scope.ignored_labels, tolerance: Some(self.options.tolerance) }
     }
-}
-
-/// A query that both servers reject with the same status is already broken, and shows no difference between them.
-fn failure(of_narthex: Option<QueryError>, of_reference: Option<QueryError>) -> ComparisonVerdict {
-    let status = |error: &Option<QueryError>| match error {
-        Some(QueryError::Rejected { status, .. }) => Some(*status),
-        Some(QueryError::Other(_)) | None => None,
-    };
-    if status(&of_narthex).is_some() && status(&of_narthex) == status(&of_reference) {
-        return ComparisonVerdict::Skipped(format!("both servers reject it. {}", describe(of_narthex, of_reference)));
-    }
-    ComparisonVerdict::Failed(describe(of_narthex, of_reference))
-}
-
-fn describe(of_narthex: Option<QueryError>, of_reference: Option<QueryError>) -> String {
-    let of_narthex = of_narthex.map(|error| format!("Narthex: {error}"));
-    let of_reference = of_reference.map(|error| format!("the reference: {error}"));
-    Vec::from_iter(of_narthex.into_iter().chain(of_reference)).join("; ")
 }
 
 fn is_ranking(expr: &Expr) -> bool {

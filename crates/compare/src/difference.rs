@@ -31,6 +31,8 @@ pub(crate) struct Difference {
     pub(crate) series_count: usize,
     /// Whether both sides have this series, but never at the same time.
     pub(crate) has_other_timestamps: bool,
+    /// Whether one side lacks this series altogether.
+    pub(crate) is_on_one_side: bool,
 }
 
 /// The points of a series, sorted by time.
@@ -60,9 +62,18 @@ impl ComparisonOptions<'_> {
         let [first, second] = &by_labels[labels];
         let is_shared =
             |(time, _): &&(TimestampMs, PointValue)| second.binary_search_by_key(time, |point| point.0).is_ok();
-        let has_other_timestamps = !first.is_empty() && !second.is_empty() && !first.iter().any(is_shared);
+        let is_on_one_side = first.is_empty() || second.is_empty();
+        let has_other_timestamps = !is_on_one_side && !first.iter().any(is_shared);
         let series_count = differing.len();
-        Some(Difference { labels: labels.clone(), at, narthex, reference, series_count, has_other_timestamps })
+        Some(Difference {
+            labels: labels.clone(),
+            at,
+            narthex,
+            reference,
+            series_count,
+            has_other_timestamps,
+            is_on_one_side,
+        })
     }
 
     /// Whether both results have the same floats at each time, in whichever series.

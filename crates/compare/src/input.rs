@@ -1,24 +1,28 @@
-//! Reads queries from dashboards, rule files, Prometheus' query log and plain lists. The first line decides the format.
+//! Reads queries from dashboards, rule files, Prometheus' query log and plain lists.
 
 use std::collections::{BTreeMap, HashSet};
-use std::fs::File;
-use std::io::{self, Read};
 
 use model::{DurationMs, date};
 use promql::ParseOptions;
 use rules::LoadOptions;
 use serde_json::Value;
 
-use crate::dashboard::{self, DashboardVariable};
+use crate::documents::{self, FileContent};
+use crate::files::{self, FileError};
 use crate::interpolate::refers_to;
-use crate::run::Error;
+use crate::reason::SkipReason;
+use crate::variables::DashboardVariable;
 
 /// The time range for rules, lists, and dashboards with an absolute time range.
 pub(crate) const DEFAULT_RANGE: DurationMs = DurationMs::hours(1);
-/// Bounds memory, because a file is read as a whole.
-const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// The queries of one dashboard, or of a file without dashboards.
+#[derive(Default)]
+pub(crate) struct Input {
+    pub(crate) groups: Vec<QueryGroup>,
+    pub(crate) errors: Vec<FileError>,
+}
+
+/// Queries that have the same variables: those of a dashboard, of one of its rows or tabs, or of another kind of file.
 pub(crate) struct QueryGroup {
     /// The file, and the title of the dashboard.
     pub(crate) name: String,
@@ -35,20 +39,23 @@ pub(crate) struct InputQuery {
     /// The length of the time range.
     pub(crate) range: DurationMs,
     pub(crate) is_instant: bool,
-    /// A duration, a variable, or empty.
+    /// The *Min step* of the query: a duration, a variable, or empty.
     pub(crate) step_min: String,
+    /// The *Min interval* of the panel, likewise.
+    pub(crate) panel_interval: String,
     /// Variables for which the panel is repeated. It gets one of their values.
     pub(crate) repeated: Vec<String>,
     /// Why the query is not run.
-    pub(crate) skipped: Option<String>,
+    pub(crate) skipped: Option<SkipReason>,
 }
 
 impl QueryGroup {
     /// A list defines no variables, but its queries may use some.
     pub(crate) fn mentions(&self, variable: &str) -> bool {
         let Some(variables) = &self.variables else { return false };
-        let of_entries = self.entries.iter().flat_map(|entry| [&entry.expr, &entry.step_min]);
-        let mut texts = of_entries.chain(variables.values().map(|other| &other.query));
+        let of_entries = self.entries.iter().flat_map(|entry| [&entry.expr, &entry.step_min, &entry.panel_interval]);
+        let mut texts =
+            of_entries.chain(variables.values().flat_map(|other| [&other.query, &other.regex, &other.all_value]));
         variables.contains_key(variable) || texts.any(|text| refers_to(text, variable))
     }
 }
@@ -61,48 +68,75 @@ impl InputQuery {
             range: DEFAULT_RANGE,
             is_instant: false,
             step_min: String::new(),
+            panel_interval: String::new(),
             repeated: Vec::new(),
             skipped: None,
         }
     }
+
+    pub(crate) fn skipped(source: String, reason: SkipReason) -> InputQuery {
+        InputQuery { skipped: Some(reason), ..InputQuery::new(source, "") }
+    }
 }
 
-pub(crate) fn read(file: &str) -> Result<Vec<QueryGroup>, Error> {
-    let read_text = || {
-        let mut bytes = Vec::new();
-        File::open(file)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-        if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(io::Error::other("the file exceeds 64 MiB; shorten a query log with tail"));
+impl Input {
+    /// Reads files and folders.
+    pub(crate) fn read(paths: &[String]) -> Input {
+        let mut input = Input::default();
+        for file in paths.iter().flat_map(|path| files::list_files(path)) {
+            if let Err(error) = file.and_then(|file| input.add(&file, &files::read(&file)?)) {
+                input.errors.push(error);
+            }
         }
-        config::text_of(bytes)
-    };
-    parse(file, &read_text().map_err(|e| Error::File(format!("{file}: {e}")))?).map_err(Error::File)
+        input
+    }
+
+    /// Keeps the errors of parts of the file, and returns an error of the whole file.
+    pub(crate) fn add(&mut self, file: &str, text: &str) -> Result<(), FileError> {
+        let text = text.trim_start_matches('\u{feff}');
+        let first = lines(text).next().map_or("", |(_, line)| line);
+        let error_count = self.errors.len();
+        let mut groups = if logged_query(String::new(), first).is_some() {
+            vec![parse_query_log(file, text)]
+        } else if files::has_document_extension(file) || lines(text).any(|(_, line)| is_json_or_yaml(line)) {
+            self.parse_documents(file, text)?
+        } else {
+            let entries = lines(text).map(|(number, line)| InputQuery::new(format!("{file}:{number}"), line)).collect();
+            vec![QueryGroup { name: file.to_owned(), variables: Some(BTreeMap::new()), entries }]
+        };
+        groups.retain(|group| !group.entries.is_empty());
+        if groups.is_empty() && self.errors.len() == error_count {
+            let entries = vec![InputQuery::skipped(file.to_owned(), SkipReason::NoQueries)];
+            groups.push(QueryGroup { name: file.to_owned(), variables: None, entries });
+        }
+        self.groups.extend(groups);
+        Ok(())
+    }
+
+    fn parse_documents(&mut self, file: &str, text: &str) -> Result<Vec<QueryGroup>, FileError> {
+        let documents = documents::decode(file, text)?;
+        if documents.first().is_some_and(Value::is_string) {
+            return Err(FileError::PlainText(file.to_owned()));
+        }
+        let options = LoadOptions { promql: ParseOptions::ALL, ..LoadOptions::default() };
+        let FileContent { dashboards: mut groups, rule_groups, written_groups, grafana_rules, errors } =
+            FileContent::find(file, text, &documents, &options);
+        self.errors.extend(errors);
+        let entries = rule_groups.iter().zip(&written_groups).flat_map(|(group, written)| {
+            let source = |name: &str| format!("{}: {} / {name}", group.file, group.name);
+            written.rules.iter().map(move |rule| InputQuery::new(source(rule.name()), rule.expr.trim()))
+        });
+        groups.push(QueryGroup { name: file.to_owned(), variables: None, entries: entries.collect() });
+        let entries = grafana_rules.into_iter().flat_map(|rule| rule.queries).collect();
+        groups.push(QueryGroup { name: file.to_owned(), variables: Some(BTreeMap::new()), entries });
+        Ok(groups)
+    }
 }
 
-/// The error names the file and the line.
-pub(crate) fn parse(file: &str, text: &str) -> Result<Vec<QueryGroup>, String> {
-    let text = text.trim_start_matches('\u{feff}');
-    let first = lines(text).next().map_or("", |(_, line)| line);
-    let is_yaml = first.starts_with("---") || first.starts_with("%YAML") || begins_with_key(first);
-    let is_json = first == "{" || first.starts_with('[') || first.strip_prefix('{').is_some_and(begins_with_key);
-    let mut groups = Vec::new();
-    if logged_query(String::new(), first).is_some() {
-        groups.push(parse_query_log(file, text));
-    } else if is_json || is_yaml {
-        parse_documents(file, text, &mut groups)?;
-    } else {
-        let entries = lines(text).map(|(number, line)| InputQuery::new(format!("{file}:{number}"), line)).collect();
-        groups.push(QueryGroup { name: file.to_owned(), variables: Some(BTreeMap::new()), entries });
-    }
-    if groups.iter().all(|group| group.entries.is_empty()) {
-        let skipped = Some("the file has no Prometheus queries".to_owned());
-        groups.push(QueryGroup {
-            name: file.to_owned(),
-            variables: None,
-            entries: vec![InputQuery { skipped, ..InputQuery::new(file.to_owned(), "") }],
-        });
-    }
-    Ok(groups)
+/// No line of a list of queries looks like this.
+fn is_json_or_yaml(line: &str) -> bool {
+    let is_yaml = line.starts_with("---") || line.starts_with("%YAML") || begins_with_key(line);
+    is_yaml || line == "{" || line.starts_with('[') || line.strip_prefix('{').is_some_and(begins_with_key)
 }
 
 /// The lines with their numbers, without blank lines and comments.
@@ -124,9 +158,8 @@ fn parse_query_log(file: &str, text: &str) -> QueryGroup {
     let mut entries = Vec::new();
     for (number, line) in lines(text) {
         let source = format!("{file}:{number}");
-        let skipped = Some("the line is no entry of a query log".to_owned());
         let entry =
-            logged_query(source.clone(), line).unwrap_or_else(|| InputQuery { skipped, ..InputQuery::new(source, "") });
+            logged_query(source.clone(), line).unwrap_or_else(|| InputQuery::skipped(source, SkipReason::NoLogEntry));
         if entry.skipped.is_some() || seen.insert((entry.expr.clone(), entry.step_min.clone())) {
             entries.push(entry);
         }
@@ -149,55 +182,6 @@ fn logged_query(source: String, line: &str) -> Option<InputQuery> {
     })
 }
 
-fn parse_documents(file: &str, text: &str, groups: &mut Vec<QueryGroup>) -> Result<(), String> {
-    let documents = match text.trim_start().starts_with(['{', '[']) {
-        true => serde_json::from_str(text).map(|document| vec![document]).map_err(|e| e.to_string()),
-        false => serde_saphyr::from_multiple::<Value>(text).map_err(|e| e.to_string()),
-    };
-    let mut has_rules = false;
-    for document in &documents.map_err(|cause| format!("{file}: {cause}"))? {
-        has_rules |= find_dashboards(file, document, groups)?;
-    }
-    if has_rules {
-        let options = LoadOptions { promql: ParseOptions::ALL, ..LoadOptions::default() };
-        let loaded = rules::load_wrapped(file, text, &options);
-        let loaded = loaded.map_err(|errors| Vec::from_iter(errors.iter().map(ToString::to_string)).join("\n"))?;
-        let entries = loaded.iter().flat_map(|(_, group)| {
-            let source = |name: &str| format!("{file}: {} / {name}", group.name);
-            group.rules.iter().map(move |rule| InputQuery::new(source(rule.name()), rule.expr.trim()))
-        });
-        groups.push(QueryGroup { name: file.to_owned(), variables: None, entries: entries.collect() });
-    }
-    Ok(())
-}
-
-/// Searches exports, API responses, lists, ConfigMaps and custom resources. Returns whether it has also seen a rule group.
-fn find_dashboards(file: &str, json: &Value, groups: &mut Vec<QueryGroup>) -> Result<bool, String> {
-    if let Some(group) = dashboard::parse(file, json) {
-        groups.push(group);
-        return Ok(false);
-    }
-    let mut has_rules = json["name"].is_string() && json["rules"].is_array();
-    for item in json.as_array().into_iter().flatten() {
-        has_rules |= find_dashboards(file, item, groups)?;
-    }
-    // Annotations repeat the content of an object.
-    for (key, value) in json.as_object().into_iter().flatten().filter(|(key, _)| *key != "metadata") {
-        let is_file = matches!(key.rsplit('.').next(), Some("json" | "yaml" | "yml" | "rules"));
-        match value.as_str() {
-            Some(embedded) if is_file || is_json_object(embedded) => {
-                parse_documents(&format!("{file}: {key}"), embedded, groups)?
-            }
-            _ => has_rules |= find_dashboards(file, value, groups)?,
-        }
-    }
-    Ok(has_rules)
-}
-
-fn is_json_object(text: &str) -> bool {
-    serde_json::from_str::<BTreeMap<String, serde::de::IgnoredAny>>(text).is_ok()
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -210,9 +194,11 @@ mod tests {
             None if entry.is_instant => format!("{}: {}", entry.source, entry.expr),
             None => format!("{}: {} {} {}", entry.source, entry.expr, entry.range, entry.step_min).trim().to_owned(),
         };
-        let found =
-            parse("f", text).map(|groups| groups.iter().flat_map(|group| &group.entries).map(describe).collect());
-        assert_eq!(found.unwrap_or_else(|error| vec![error]), expected, "{text}");
+        let mut input = Input::default();
+        let error = input.add("f", text).err();
+        let queries = input.groups.iter().flat_map(|group| &group.entries).map(describe);
+        let found = Vec::from_iter(queries.chain(input.errors.iter().chain(&error).map(ToString::to_string)));
+        assert_eq!(found, expected, "{text}");
     }
 
     #[test]
@@ -256,7 +242,7 @@ mod tests {
             ],
         });
         let expected = [
-            "f: D / P: a 1w 1m",
+            "f: D / P: a 1w",
             "f: D / P: b 1w $i",
             "f: D / P: c",
             "f: D / P: it is hidden in its panel",
@@ -287,11 +273,38 @@ mod tests {
     }
 
     #[test]
+    fn grafana_rules_are_read_without_grafanas_own_expressions() {
+        let provisioning = "apiVersion: 1\ngroups:\n- {name: none, rules: []}\n- name: g\n  orgId: 1\n  rules:\n  - title: A\n    data:\n    \
+            - {refId: A, relativeTimeRange: {from: 660, to: 60}, model: {expr: up}}\n    \
+            - {refId: B, datasourceUid: Loki-1, model: {expr: logs}}\n    \
+            - {refId: C, datasourceUid: __expr__, model: {type: threshold, expression: A}}\n";
+        check(provisioning, &["f: g / A (A): up 10m", "f: g / A (B): its data source is loki"]);
+        let of_api = json!([{"title": "A", "ruleGroup": "g", "data": [{"model": {"expr": "up", "instant": true}}]}]);
+        check(&of_api.to_string(), &["f: g / A: up"]);
+    }
+
+    #[test]
     fn bad_files_are_named_with_their_line() {
-        check("{\n\"panels\": [\n}", &["f: expected value at line 3 column 1"]);
+        check("{\n\"panels\": [\n}", &["f: invalid JSON: expected value at line 3 column 1"]);
         check("", &["f: the file has no Prometheus queries"]);
         check("kind: Service", &["f: the file has no Prometheus queries"]);
-        let error = parse("f", "groups:\n- name: g\n  rules:\n  - {alert: A, expr: 'up ='}\n").err().unwrap();
-        assert!(error.starts_with("f: 4:22"), "{error}");
+        let config_map = json!({"data": {"a.json": "{", "b.json": r#"{"panels": [{"targets": [{"expr": "up"}]}]}"#}});
+        let error = "f: a.json: invalid JSON: EOF while parsing an object at line 1 column 1";
+        check(&config_map.to_string(), &["f: b.json:  / : up 1h", error]);
+        let mut input = Input::default();
+        input.add("f", "groups:\n- name: g\n  rules:\n  - {alert: A, expr: 'up ='}\n").unwrap();
+        assert!(input.groups.is_empty() && input.errors[0].to_string().starts_with("f: 4:22"), "{:?}", input.errors);
+    }
+
+    #[test]
+    fn a_dashboard_after_other_text_is_no_list() {
+        let dashboard = json!({"panels": [{"targets": [{"expr": "up"}]}]});
+        for before in ["{% raw %}", "// comment", "```json", "Title"] {
+            for text in [format!("{before}\n{dashboard}"), format!("{before}\n{dashboard:#}")] {
+                let error = Input::default().add("f", &text).expect_err(&text).to_string();
+                assert!(error.starts_with("f: ") && error.contains("line"), "{error}");
+            }
+        }
+        check(&format!("# comment\n{dashboard:#}"), &["f:  / : up 1h"]);
     }
 }

@@ -1,30 +1,30 @@
 //! Turns the entries of files into queries: resolves variables, and chooses times at which both servers have samples.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use model::{DurationMs, TimestampMs};
 use promql::ast::{AggregateOp, Expr, ExprKind, ValueType};
 use promql::{ParseOptions, parse_expr};
-use sample_transfer::Connection;
 
+use crate::globals::{Globals, Intervals};
 use crate::input::{DEFAULT_RANGE, InputQuery, QueryGroup};
-use crate::interpolate::{VariableSelection, interpolate};
-use crate::result::series_name;
+use crate::interpolate::{Format, interpolate, refers_to};
+use crate::reason::{Failure, OptionsError, SkipReason, VariableError};
 use crate::run::Options;
 use crate::scope::ComparisonScope;
-use crate::server::{self, EvaluationTimes, QueryError};
-use crate::variables::{OptionSource, VariableResolver};
+use crate::selectors::{self, Selector};
+use crate::server::{EvaluationTimes, Servers};
+use crate::variable_query::VariableQuery;
+use crate::variables::VariableResolver;
 use crate::window::windows;
-
-/// A panel of half the screen's width has about this many steps.
-const STEPS_MAX: i64 = 600;
 
 pub(crate) struct PlannedQuery {
     pub(crate) source: String,
     /// The query, with its variables replaced by their values.
     pub(crate) text: String,
     pub(crate) action: PlannedAction,
+    /// Their series are compared whatever the action is.
+    pub(crate) selectors: Vec<Selector>,
 }
 
 pub(crate) enum PlannedAction {
@@ -32,119 +32,134 @@ pub(crate) enum PlannedAction {
         expr: Expr,
         times: EvaluationTimes,
     },
-    /// Narthex cannot parse the query, for this reason. The reference may accept it.
-    Invalid(String),
-    Skip(String),
-    /// The reference has failed to return the options of a variable.
-    Fail(String),
+    /// The query is that of a variable.
+    CompareOnlySeries,
+    Skip(SkipReason),
+    Fail(Failure),
 }
 
 pub(crate) struct Planner<'a> {
     pub(crate) scope: &'a ComparisonScope,
     pub(crate) options: &'a Options,
-    pub(crate) reference: &'a Connection,
+    pub(crate) servers: &'a Servers,
+}
+
+/// A query with the values of its variables.
+struct ExpandedQuery {
+    text: String,
+    step: DurationMs,
+    /// The first variable without a value. Grafana inserts nothing for it.
+    empty_variable: Option<String>,
 }
 
 impl Planner<'_> {
+    /// Returns the queries of the group, and then those of the variables that they use.
     pub(crate) fn plan(&self, group: &QueryGroup) -> Vec<PlannedQuery> {
         let range = group.entries.iter().map(|entry| entry.range).max().unwrap_or(DEFAULT_RANGE);
-        let range = shortened(self.scope, range);
-        let source = ReferenceOptions { planner: self, range, failures: RefCell::default() };
+        let globals = self.globals(range, Intervals::from_scrape(self.scope.scrape_interval));
+        let mut of_variables = Vec::new();
+        let mut source = |name: &str, text: &str| {
+            let query = VariableQuery::parse(text).ok_or_else(|| OptionsError::Query(text.to_owned()))?;
+            let response = query.run(self.servers, self.scope, globals.end - globals.range);
+            let (action, selectors) = match &response {
+                // A query that the reference rejects is already broken.
+                Err(OptionsError::Server(errors))
+                    if errors.reference.as_ref().is_none_or(|error| error.rejection_status().is_none()) =>
+                {
+                    (PlannedAction::Fail(Failure::Query(errors.clone())), Vec::new())
+                }
+                Err(_) => (PlannedAction::CompareOnlySeries, Vec::new()),
+                Ok(response) => (PlannedAction::CompareOnlySeries, self.of_site(response.selectors.clone())),
+            };
+            let source = format!("{}: variable {name}", group.name);
+            of_variables.push(PlannedQuery { source, text: text.to_owned(), action, selectors });
+            response.map(|response| response.lines)
+        };
         let mut resolver = group.variables.as_ref().map(|definitions| VariableResolver {
             definitions,
             overrides: &self.options.variables,
-            globals: globals(self.scope, range, None).1,
-            source: &source,
+            globals,
+            source: &mut source,
             resolved: BTreeMap::new(),
         });
-        let plan = |entry: &InputQuery| {
-            let expanded = entry.skipped.clone().map_or_else(|| self.expand(entry, resolver.as_mut()), Err);
-            let (text, action) = match expanded {
-                Ok((text, step)) => (text.clone(), action(self.scope, entry, &text, step, self.options.lookback)),
-                Err(reason) => (entry.expr.clone(), PlannedAction::Skip(reason)),
-            };
-            PlannedQuery { source: entry.source.clone(), text, action }
-        };
-        let mut planned = Vec::from_iter(group.entries.iter().map(plan));
-        for reason in source.failures.take() {
-            let source = format!("{}: a variable", group.name);
-            planned.push(PlannedQuery { source, text: String::new(), action: PlannedAction::Fail(reason) });
-        }
+        let mut planned = Vec::from_iter(group.entries.iter().map(|entry| self.plan_entry(entry, resolver.as_mut())));
+        planned.extend(of_variables);
         planned
     }
 
-    /// Returns the query with the values of its variables, and its step.
+    fn plan_entry(&self, entry: &InputQuery, resolver: Option<&mut VariableResolver<'_>>) -> PlannedQuery {
+        let planned = |text, action, selectors| PlannedQuery { source: entry.source.clone(), text, action, selectors };
+        let expanded = entry.skipped.clone().map_or_else(|| Ok(self.expand(entry, resolver)?), Err);
+        let ExpandedQuery { text, step, empty_variable } = match expanded {
+            Ok(expanded) => expanded,
+            Err(reason) => return planned(entry.expr.clone(), PlannedAction::Skip(reason), Vec::new()),
+        };
+        let parsed = parse_expr(&text, &ParseOptions::ALL);
+        let selectors = parsed.as_ref().map(selectors::read_by).unwrap_or_default();
+        let action = match (empty_variable, parsed) {
+            (Some(name), _) => PlannedAction::Skip(VariableError::Empty(name).into()),
+            (None, Err(errors)) => PlannedAction::Fail(Failure::Syntax(errors)),
+            (None, Ok(expr)) => match times(self.scope, entry, &expr, step, self.options.lookback) {
+                Ok(times) => PlannedAction::Compare { expr, times },
+                Err(reason) => PlannedAction::Skip(reason),
+            },
+        };
+        planned(text, action, self.of_site(selectors))
+    }
+
+    /// Keeps the selectors that do not exclude the site.
+    fn of_site(&self, mut selectors: Vec<Selector>) -> Vec<Selector> {
+        selectors.retain(|selector| self.scope.excluded_site_label(selector).is_none());
+        selectors
+    }
+
     fn expand(
         &self,
         entry: &InputQuery,
         resolver: Option<&mut VariableResolver<'_>>,
-    ) -> Result<(String, DurationMs), String> {
-        let globals = |step_min: &str| {
-            let step_min = DurationMs::parse(step_min.trim_start_matches('>')).ok();
-            globals(self.scope, shortened(self.scope, entry.range), step_min.filter(|step| step.0 > 0))
+    ) -> Result<ExpandedQuery, VariableError> {
+        let mut intervals = Intervals::from_scrape(self.scope.scrape_interval);
+        let Some(resolver) = resolver else {
+            let step = self.globals(entry.range, Intervals { step_min: interval(&entry.step_min), ..intervals }).step;
+            return Ok(ExpandedQuery { text: entry.expr.clone(), step, empty_variable: None });
         };
-        let Some(resolver) = resolver else { return Ok((entry.expr.clone(), globals(&entry.step_min).0)) };
-        let (step, globals) = globals(&interpolate(&entry.step_min, None, &mut |name| resolver.selection(name))?);
+        let mut expand_interval = |text: &str, globals: Globals| {
+            let text = interpolate(text, Format::Glob, &mut |name| Ok(resolver.selection(name)?.or(globals.get(name))));
+            text.ok().and_then(|text| interval(&text))
+        };
+        intervals.panel_min = expand_interval(&entry.panel_interval, self.globals(entry.range, intervals));
+        let of_panel = self.globals(entry.range, intervals);
+        intervals.step_min = expand_interval(&entry.step_min, of_panel);
+        let mut globals = self.globals(entry.range, intervals);
+        // The rate interval would otherwise grow by being the minimum step.
+        if refers_to(&entry.step_min, "__rate_interval") {
+            globals.rate_interval = of_panel.rate_interval;
+        }
+        let mut empty_variable = None;
         let mut lookup = |name: &str| {
-            let mut selection = resolver.selection(name)?.or_else(|| globals.get(name).map(VariableSelection::single));
-            if let Some(selection) = selection.as_mut().filter(|_| entry.repeated.iter().any(|other| other == name)) {
-                selection.values.truncate(1);
+            let Some(mut selection) = resolver.selection(name)? else { return Ok(globals.get(name)) };
+            if entry.repeated.iter().any(|other| other == name) {
+                selection.options.truncate(1);
+                selection.is_all = false;
                 selection.all_value = None;
             }
-            Ok(selection)
+            if resolver.is_empty(name, &selection) {
+                empty_variable.get_or_insert_with(|| name.to_owned());
+            }
+            Ok(Some(selection))
         };
-        Ok((interpolate(&entry.expr, None, &mut lookup)?, step))
+        let text = interpolate(&entry.expr, Format::Prometheus, &mut lookup)?;
+        Ok(ExpandedQuery { text, step: globals.step, empty_variable })
+    }
+
+    fn globals(&self, range: DurationMs, intervals: Intervals) -> Globals {
+        Globals::new(self.scope.end, self.scope.shortened(range), intervals)
     }
 }
 
-/// Limits `range` to the scope. The result is in whole seconds, as `$__range` is.
-fn shortened(scope: &ComparisonScope, range: DurationMs) -> DurationMs {
-    DurationMs::secs((range.min(scope.end - scope.start).0 / 1000).max(1))
-}
-
-/// The step of a panel, and Grafana's global variables for it. A minimum step replaces the scrape interval.
-///
-/// Source: <https://grafana.com/docs/grafana/latest/datasources/prometheus/template-variables/>
-fn globals(
-    scope: &ComparisonScope,
-    range: DurationMs,
-    step_min: Option<DurationMs>,
-) -> (DurationMs, BTreeMap<&'static str, String>) {
-    let scrape_interval = step_min.unwrap_or(scope.scrape_interval);
-    let step = DurationMs::secs((range.0 / STEPS_MAX / 1000).max(1)).max(scrape_interval);
-    let rate_interval = DurationMs((step.0 + scrape_interval.0).max(4 * scrape_interval.0));
-    let globals = [
-        ("__interval", step.to_string()),
-        ("__interval_ms", step.0.to_string()),
-        ("__rate_interval", rate_interval.to_string()),
-        ("__rate_interval_ms", rate_interval.0.to_string()),
-        ("__range", range.to_string()),
-        ("__range_s", (range.0 / 1000).to_string()),
-        ("__range_ms", range.0.to_string()),
-        ("__from", (scope.end - range).0.to_string()),
-        ("__to", scope.end.0.to_string()),
-    ];
-    (step, globals.into())
-}
-
-fn action(
-    scope: &ComparisonScope,
-    entry: &InputQuery,
-    text: &str,
-    step: DurationMs,
-    lookback: DurationMs,
-) -> PlannedAction {
-    let expr = match parse_expr(text, &ParseOptions::ALL) {
-        Ok(expr) => expr,
-        Err(errors) => return PlannedAction::Invalid(errors.to_string()),
-    };
-    if expr.nodes().any(is_sampling) {
-        return PlannedAction::Skip("limitk and limit_ratio may choose other series on each server".to_owned());
-    }
-    match scope.check(&expr).and_then(|()| times(scope, entry, &expr, step, lookback)) {
-        Ok(times) => PlannedAction::Compare { expr, times },
-        Err(reason) => PlannedAction::Skip(reason),
-    }
+/// Old dashboards write a minimum as `>1m`.
+fn interval(text: &str) -> Option<DurationMs> {
+    DurationMs::parse(text.trim_start_matches('>')).ok().filter(|interval| interval.0 > 0)
 }
 
 fn is_sampling(expr: &Expr) -> bool {
@@ -152,77 +167,36 @@ fn is_sampling(expr: &Expr) -> bool {
     matches!(aggregate.op, AggregateOp::Limitk | AggregateOp::LimitRatio)
 }
 
-/// The newest times at which all windows of the query lie within the scope.
+/// The newest times at which all windows of the query lie within the scope, if its results can be compared.
 fn times(
     scope: &ComparisonScope,
     entry: &InputQuery,
     expr: &Expr,
     step: DurationMs,
     lookback: DurationMs,
-) -> Result<EvaluationTimes, String> {
+) -> Result<EvaluationTimes, SkipReason> {
+    let selectors = selectors::read_by(expr);
+    if selectors.is_empty() {
+        return Err(SkipReason::NoSelector);
+    }
+    if expr.nodes().any(is_sampling) {
+        return Err(SkipReason::Sampling);
+    }
+    selectors.iter().try_for_each(|selector| scope.check(selector))?;
     let windows = windows(expr, lookback)?;
     let oldest = windows.iter().map(|window| window.oldest).fold(DurationMs::ZERO, DurationMs::max);
     let newest = windows.iter().map(|window| window.newest).fold(DurationMs::ZERO, DurationMs::min);
     let last = scope.end + newest;
     let first = (scope.start + oldest).max(last - entry.range);
     if first > last {
-        return Err(format!("it reads {} of samples, more than both servers have", DurationMs(oldest.0 - newest.0)));
+        return Err(SkipReason::LongWindow(DurationMs(oldest.0 - newest.0)));
     }
     // Grafana aligns a range to its step, which lets caches reuse results.
     let end = TimestampMs(last.0 - last.0.rem_euclid(step.0));
-    match expr.value_type() {
-        ValueType::String | ValueType::None => Err("its result is a string".to_owned()),
-        ValueType::Vector | ValueType::Scalar if !entry.is_instant && first <= end => {
-            Ok(EvaluationTimes::Range { start: end - DurationMs((end - first).0 / step.0 * step.0), end, step })
-        }
-        ValueType::Vector | ValueType::Scalar | ValueType::Matrix => Ok(EvaluationTimes::Instant(last)),
+    if entry.is_instant || first > end || expr.value_type() == ValueType::Matrix {
+        return Ok(EvaluationTimes::Instant(last));
     }
-}
-
-/// The options of variables, as the reference has them in the time range of a dashboard.
-struct ReferenceOptions<'a> {
-    planner: &'a Planner<'a>,
-    range: DurationMs,
-    failures: RefCell<Vec<String>>,
-}
-
-impl ReferenceOptions<'_> {
-    /// An invalid query only skips the panels that use its variable. Other errors also fail the comparison.
-    fn record_error(&self, error: &QueryError) -> String {
-        if let QueryError::Other(reason) = error {
-            self.failures.borrow_mut().push(format!("the reference: {reason}"));
-        }
-        error.to_string()
-    }
-
-    fn without_site_labels(&self, query: &str) -> String {
-        let expr = parse_expr(query, &ParseOptions::ALL);
-        expr.map_or_else(|_| query.to_owned(), |expr| self.planner.scope.for_reference(&expr))
-    }
-}
-
-impl OptionSource for ReferenceOptions<'_> {
-    fn label_values(&self, label: Option<&str>, selector: Option<&str>) -> Result<Vec<String>, String> {
-        let Planner { scope, reference, .. } = self.planner;
-        // The reference lacks this label, but Grafana will find it in Narthex.
-        if let Some(value) = label.and_then(|label| scope.site_labels.get(label)) {
-            return Ok(vec![value.clone()]);
-        }
-        let selector = selector.map(|selector| self.without_site_labels(selector));
-        let values = server::label_values(reference, label, selector.as_deref(), (scope.end - self.range, scope.end));
-        values.map_err(|error| self.record_error(&error))
-    }
-
-    fn query_result(&self, query: &str) -> Result<Vec<String>, String> {
-        let Planner { scope, reference, .. } = self.planner;
-        let result = server::query(reference, &self.without_site_labels(query), EvaluationTimes::Instant(scope.end));
-        let mut lines = Vec::new();
-        for series in result.map_err(|error| self.record_error(&error))?.series {
-            let name = series_name(&series.labels);
-            lines.extend(series.points.first().map(|(at, value)| format!("{name} {value} {}", at.0)));
-        }
-        Ok(lines)
-    }
+    Ok(EvaluationTimes::Range { start: end - DurationMs((end - first).0 / step.0 * step.0), end, step })
 }
 
 #[cfg(test)]
@@ -241,26 +215,18 @@ mod tests {
             ("a[5m]", "1d", "3601"),
             ("a offset 1h", "1d", "it reads 1h5m of samples, more than both servers have"),
             ("limitk(1, a)", "1d", "limitk and limit_ratio may choose other series on each server"),
-            ("`a`", "1d", "its result is a string"),
+            ("`a`", "1d", "it reads no series"),
+            ("vector(1)", "1d", "it reads no series"),
         ] {
             let entry =
                 InputQuery { range: DurationMs::parse(range).unwrap(), ..InputQuery::new(String::new(), query) };
-            let found = match action(&scope(), &entry, query, DurationMs::mins(1), DurationMs::mins(5)) {
-                PlannedAction::Compare { times: EvaluationTimes::Range { start, end, .. }, .. } => {
-                    format!("{} {}", start.0 / 1000, end.0 / 1000)
-                }
-                PlannedAction::Compare { times: EvaluationTimes::Instant(at), .. } => (at.0 / 1000).to_string(),
-                PlannedAction::Invalid(reason) | PlannedAction::Skip(reason) | PlannedAction::Fail(reason) => reason,
+            let expr = parse_expr(query, &ParseOptions::ALL).unwrap();
+            let found = match times(&scope(), &entry, &expr, DurationMs::mins(1), DurationMs::mins(5)) {
+                Ok(EvaluationTimes::Range { start, end, .. }) => format!("{} {}", start.0 / 1000, end.0 / 1000),
+                Ok(EvaluationTimes::Instant(at)) => (at.0 / 1000).to_string(),
+                Err(reason) => reason.to_string(),
             };
             assert_eq!(found, expected, "{query}");
-        }
-    }
-
-    #[test]
-    fn the_rate_interval_spans_four_scrapes_and_more_than_a_step() {
-        for (hours, step_min, expected) in [(1, None, "15s 1m"), (24, None, "2m24s 2m39s"), (1, Some(60), "1m 4m")] {
-            let (step, globals) = globals(&scope(), DurationMs::hours(hours), step_min.map(DurationMs::secs));
-            assert_eq!(format!("{step} {}", globals["__rate_interval"]), expected);
         }
     }
 }

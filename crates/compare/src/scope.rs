@@ -6,22 +6,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{DurationMs, METRIC_NAME, MatchOp, Matcher, TimestampMs};
-use promql::ast::Expr;
+use promql::ast::{Call, Expr, ExprKind, MatrixSelector};
 use promql::{ParseOptions, parse_expr, quoted};
 use sample_transfer::Connection;
 use serde_json::Value;
 
+use crate::globals::DEFAULT_SCRAPE_INTERVAL;
 use crate::interpolate::escape_pattern;
+use crate::reason::SkipReason;
 use crate::result::LabelSet;
 use crate::run::{Error, Options};
+use crate::selectors::{self, Selector};
 use crate::server::{self, EvaluationTimes, QueryError, Servers};
 
 /// How far back the oldest sample is searched. Monthly SLOs fit.
 const SEARCH_MAX: DurationMs = DurationMs::hours(32 * 24);
 /// Steps in each round of that search. VictoriaMetrics moves the steps of a query that has 50 or more.
 const SEARCH_STEPS: i64 = 40;
-/// Grafana's default, for a reference that does not show its configuration.
-const DEFAULT_SCRAPE_INTERVAL: DurationMs = DurationMs::secs(15);
 
 pub(crate) struct ComparisonScope {
     pub(crate) site_labels: LabelSet,
@@ -31,6 +32,8 @@ pub(crate) struct ComparisonScope {
     pub(crate) ignored_labels: BTreeSet<String>,
     /// The metrics that have another value for a site label, each with that label. Remote write keeps such a value.
     pub(crate) conflicting_metrics: BTreeMap<String, String>,
+    /// The label names of the series that calls of `info` read.
+    pub(crate) info_labels: BTreeSet<String>,
     pub(crate) start: TimestampMs,
     pub(crate) end: TimestampMs,
     pub(crate) scrape_interval: DurationMs,
@@ -51,6 +54,7 @@ impl ComparisonScope {
             site_labels,
             unstored_labels,
             conflicting_metrics: BTreeMap::new(),
+            info_labels: BTreeSet::new(),
             start: searched.0,
             end,
             scrape_interval: scrape_interval.unwrap_or(DEFAULT_SCRAPE_INTERVAL),
@@ -73,52 +77,103 @@ impl ComparisonScope {
         Ok(scope)
     }
 
-    /// The error says why the expression cannot be restricted to the site.
-    pub(crate) fn check(&self, expr: &Expr) -> Result<(), String> {
-        for selector in expr.selectors() {
-            let of_name = Vec::from_iter(selector.matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME));
-            let is_selected = |metric: &String| of_name.iter().all(|matcher| matcher.matches(metric));
-            if let Some((metric, label)) = self.conflicting_metrics.iter().find(|(metric, _)| is_selected(metric)) {
-                return Err(format!("{metric} has its own value for the label {label}"));
-            }
-            for (name, value) in &self.site_labels {
-                if selector.matchers.iter().any(|matcher| matcher.name() == name && !matcher.matches(value)) {
-                    return Err(format!(
-                        "it excludes {name}={}, which all series have in Narthex; if a variable does that, set it with --var",
-                        quoted(value.as_bytes())
-                    ));
-                }
-            }
-        }
+    /// Finds the labels that `info` can take from the series of `selector`.
+    pub(crate) fn discover_info_labels(&mut self, narthex: &Connection, selector: &Selector) -> Result<(), Error> {
+        let selector = self.for_narthex(&selector.to_expr());
+        let names = server::label_values(narthex, None, Some(&selector), (self.start, self.end));
+        self.info_labels.extend(names.map_err(unusable(narthex))?.into_iter().filter(|name| name != METRIC_NAME));
         Ok(())
     }
 
+    /// Limits `range` to the scope. The result is in whole seconds, as `$__range` is.
+    pub(crate) fn shortened(&self, range: DurationMs) -> DurationMs {
+        DurationMs::secs((range.min(self.end - self.start).0 / 1000).max(1))
+    }
+
+    /// The error says why the selector cannot be restricted to the site.
+    pub(crate) fn check(&self, selector: &Selector) -> Result<(), SkipReason> {
+        if let Some((metric, label)) =
+            self.conflicting_metrics.iter().find(|(metric, _)| selector.accepts(METRIC_NAME, metric))
+        {
+            return Err(SkipReason::OwnSiteLabel { metric: metric.clone(), label: label.clone() });
+        }
+        match self.excluded_site_label(selector) {
+            Some((label, value)) => Err(SkipReason::ExcludesSite { label: label.clone(), value: value.clone() }),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn excluded_site_label(&self, selector: &Selector) -> Option<(&String, &String)> {
+        self.site_labels.iter().find(|(label, value)| !selector.accepts(label, value))
+    }
+
     pub(crate) fn for_reference(&self, expr: &Expr) -> String {
-        self.with_site_matchers(expr, &[])
+        let mut expr = expr.clone();
+        self.replace_site_matchers(&mut expr, &[]);
+        expr.to_string()
     }
 
     pub(crate) fn for_narthex(&self, expr: &Expr) -> String {
-        // `absent` would copy the label of an equality matcher into its result.
-        let matchers = self.site_labels.iter().map(|(name, value)| {
-            Matcher::new(name, MatchOp::Regex, &escape_pattern(value)).expect("an escaped text is a pattern")
-        });
-        self.with_site_matchers(expr, &Vec::from_iter(matchers))
-    }
-
-    fn with_site_matchers(&self, expr: &Expr, matchers: &[Matcher]) -> String {
         let mut expr = expr.clone();
-        for selector in expr.selectors_mut() {
-            for name in self.site_labels.keys() {
-                selector.remove_matchers(name);
-            }
-            selector.matchers.extend_from_slice(matchers);
-            // A selector whose matchers all match the empty value would be invalid.
-            if selector.matchers.iter().all(Matcher::matches_empty) {
-                selector.matchers.push(Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("no pattern"));
-            }
-        }
+        self.replace_site_matchers(&mut expr, &self.site_matchers());
         expr.to_string()
     }
+
+    /// They are patterns, because `absent` would copy the label of an equality matcher into its result.
+    pub(crate) fn site_matchers(&self) -> Vec<Matcher> {
+        self.site_labels.iter().map(|(name, value)| pattern_matcher(name, &escape_pattern(value))).collect()
+    }
+
+    fn replace_site_matchers(&self, expr: &mut Expr, matchers: &[Matcher]) {
+        let operands: Vec<&mut Expr> = match &mut expr.kind {
+            ExprKind::Vector(selector) | ExprKind::Matrix(MatrixSelector { selector, .. }) => {
+                for name in self.site_labels.keys() {
+                    selector.remove_matchers(name);
+                }
+                selector.matchers.extend_from_slice(matchers);
+                // A selector whose matchers all match the empty value would be invalid.
+                if selector.matchers.iter().all(Matcher::matches_empty) {
+                    selector.matchers.push(Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("no pattern"));
+                }
+                return;
+            }
+            ExprKind::Call(call) if call.function == "info" => {
+                self.replace_info_matchers(call, matchers);
+                call.args.iter_mut().take(1).collect()
+            }
+            ExprKind::Call(call) => call.args.iter_mut().collect(),
+            ExprKind::Aggregate(aggregate) => {
+                aggregate.param.as_deref_mut().into_iter().chain([&mut *aggregate.expr]).collect()
+            }
+            ExprKind::Binary(binary) => vec![&mut binary.lhs, &mut binary.rhs],
+            ExprKind::Subquery(subquery) => vec![&mut subquery.expr],
+            ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => vec![inner],
+            ExprKind::Number(_) | ExprKind::String(_) => return,
+        };
+        for operand in operands {
+            self.replace_site_matchers(operand, matchers);
+        }
+    }
+
+    /// A matcher in the second argument of `info` has two side effects, which this function undoes. `info` adds only the
+    /// labels that have a matcher. And it drops a series without an info series, unless all matchers accept the empty value.
+    fn replace_info_matchers(&self, call: &mut Call, site_matchers: &[Matcher]) {
+        let mut matchers = selectors::info_matchers(call);
+        matchers.retain(|matcher| !self.site_labels.contains_key(matcher.name()));
+        if !site_matchers.is_empty() && matchers.iter().all(|matcher| matcher.name() == METRIC_NAME) {
+            let others = self.info_labels.iter().filter(|name| !self.site_labels.contains_key(*name));
+            matchers.extend(others.map(|name| pattern_matcher(name, ".*")));
+        }
+        matchers.extend(site_matchers.iter().map(|site| pattern_matcher(site.name(), &format!("{}|", site.value()))));
+        call.args.truncate(1);
+        if !matchers.is_empty() {
+            call.args.push(selectors::vector(matchers));
+        }
+    }
+}
+
+fn pattern_matcher(name: &str, pattern: &str) -> Matcher {
+    Matcher::new(name, MatchOp::Regex, pattern).expect("an escaped text is a pattern")
 }
 
 /// The section `global`. Null if the server does not show its configuration, as Mimir and Thanos do not.
@@ -191,6 +246,7 @@ pub(crate) mod tests {
             unstored_labels: LabelSet::new(),
             ignored_labels: ["cluster".to_owned()].into(),
             conflicting_metrics: [("es_health".to_owned(), "cluster".to_owned())].into(),
+            info_labels: ["cluster".to_owned(), "version".to_owned()].into(),
             start: TimestampMs(1_000),
             end: TimestampMs(3_601_000),
             scrape_interval: DurationMs::secs(15),
@@ -207,13 +263,16 @@ pub(crate) mod tests {
                 r#"a{cluster=""}"#,
                 r#"it excludes cluster="eu", which all series have in Narthex; if a variable does that, set it with --var"#,
             ),
+            ("info(a)", r#"info(a); info(a{cluster=~"eu"}, {cluster=~"eu|",version=~".*"})"#),
+            (r#"info(a, {v=~".*"})"#, r#"info(a, {v=~".*"}); info(a{cluster=~"eu"}, {cluster=~"eu|",v=~".*"})"#),
             ("a + es_health", "es_health has its own value for the label cluster"),
             (r#"{__name__=~"es_.*"}"#, "es_health has its own value for the label cluster"),
         ] {
             let expr = parse_expr(query, &ParseOptions::ALL).unwrap();
             let scope = scope();
             let both = format!("{}; {}", scope.for_reference(&expr), scope.for_narthex(&expr));
-            assert_eq!(scope.check(&expr).err().unwrap_or(both), expected);
+            let reason = selectors::read_by(&expr).iter().find_map(|selector| scope.check(selector).err());
+            assert_eq!(reason.map_or(both, |reason| reason.to_string()), expected);
         }
     }
 }

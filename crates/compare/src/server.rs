@@ -1,13 +1,15 @@
 //! Requests to the query API of one server.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::percent::escape_query;
 use model::{DurationMs, TimestampMs};
 use promql::numbers::json_timestamp;
 use sample_transfer::Connection;
+use serde::de::DeserializeOwned;
 
-use crate::result::{self, QueryResult};
+use crate::result::{self, LabelSet, QueryResult};
 
 /// Bounds the memory of a worker. A dashboard cannot show a larger result.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -25,13 +27,15 @@ pub(crate) enum EvaluationTimes {
     Range { start: TimestampMs, end: TimestampMs, step: DurationMs },
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum QueryError {
     /// The server cannot parse the query (status 400), or evaluate it (422).
     #[error("{reason}")]
     Rejected { status: u16, reason: String },
-    #[error("{0}")]
-    Other(String),
+    #[error("{}", storage::chain(&**.0))]
+    Request(Arc<sample_transfer::Error>),
+    #[error("{path} returns an unexpected response; check the URL ({cause})")]
+    Response { path: String, cause: Arc<serde_json::Error> },
 }
 
 impl From<sample_transfer::Error> for QueryError {
@@ -41,7 +45,25 @@ impl From<sample_transfer::Error> for QueryError {
                 let body = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
                 QueryError::Rejected { status: *status, reason: body["error"].as_str().unwrap_or(text).to_owned() }
             }
-            _ => QueryError::Other(storage::chain(&error)),
+            _ => QueryError::Request(error.into()),
+        }
+    }
+}
+
+impl QueryError {
+    pub(crate) fn rejection_status(&self) -> Option<u16> {
+        match self {
+            QueryError::Rejected { status, .. } => Some(*status),
+            QueryError::Request(_) | QueryError::Response { .. } => None,
+        }
+    }
+
+    /// Whether a query with a smaller result may succeed.
+    pub(crate) fn is_limit(&self) -> bool {
+        match self {
+            QueryError::Rejected { status, .. } => *status == 422,
+            QueryError::Request(error) => matches!(**error, sample_transfer::Error::Body { .. }),
+            QueryError::Response { .. } => false,
         }
     }
 }
@@ -66,8 +88,7 @@ pub(crate) fn timed_query(
     let response = server.post_form(path, format!("query={}&{parameters}", escape_query(query)))?;
     let body = response.read(RESPONSE_BYTES_MAX)?;
     let latency = started.elapsed();
-    let result = result::parse(&body)
-        .map_err(|e| QueryError::Other(format!("{path} returns no query result; check the URL ({e})")))?;
+    let result = result::parse(&body).map_err(|e| QueryError::Response { path: path.to_owned(), cause: e.into() })?;
     Ok((result, latency))
 }
 
@@ -76,16 +97,32 @@ pub(crate) fn label_values(
     server: &Connection,
     label: Option<&str>,
     selector: Option<&str>,
-    (start, end): (TimestampMs, TimestampMs),
+    range: (TimestampMs, TimestampMs),
 ) -> Result<Vec<String>, QueryError> {
     let path = label.map_or("labels".to_owned(), |label| format!("label/{}/values", model::percent::escape(label)));
-    let selector = selector.map(|selector| format!("&match%5B%5D={}", escape_query(selector))).unwrap_or_default();
-    let list =
-        sample_transfer::api_data(server, &format!("/api/v1/{path}?{}{selector}", range_parameters(start, end)))?;
-    let values = serde_json::from_value::<Option<Vec<String>>>(list);
-    let mut values = values.map_err(|e| QueryError::Other(format!("unexpected response: {e}")))?.unwrap_or_default();
+    let mut values = list(server, format!("/api/v1/{path}"), selector, range)?;
     values.sort_unstable();
     Ok(values)
+}
+
+pub(crate) fn series(
+    server: &Connection,
+    selector: &str,
+    range: (TimestampMs, TimestampMs),
+) -> Result<Vec<LabelSet>, QueryError> {
+    list(server, "/api/v1/series".to_owned(), Some(selector), range)
+}
+
+fn list<T: DeserializeOwned>(
+    server: &Connection,
+    path: String,
+    selector: Option<&str>,
+    (start, end): (TimestampMs, TimestampMs),
+) -> Result<Vec<T>, QueryError> {
+    let selector = selector.map(|selector| format!("&match%5B%5D={}", escape_query(selector))).unwrap_or_default();
+    let list = sample_transfer::api_data(server, &format!("{path}?{}{selector}", range_parameters(start, end)))?;
+    let list = serde_json::from_value::<Option<Vec<T>>>(list);
+    Ok(list.map_err(|e| QueryError::Response { path, cause: e.into() })?.unwrap_or_default())
 }
 
 fn range_parameters(start: TimestampMs, end: TimestampMs) -> String {

@@ -4,6 +4,9 @@ use model::DurationMs;
 use promql::ast::{AtModifier, DurationExpr, Edges, Expr, ExprKind, VectorSelector};
 use promql::duration::NS_PER_MS;
 
+use crate::reason::SkipReason;
+use crate::selectors::operands;
+
 /// A selector reads the samples from `oldest` before the evaluation time to `newest` before it.
 pub(crate) struct SelectorWindow<'a> {
     pub(crate) selector: &'a VectorSelector,
@@ -12,8 +15,7 @@ pub(crate) struct SelectorWindow<'a> {
     pub(crate) newest: DurationMs,
 }
 
-/// The error says why the windows are unknown.
-pub(crate) fn windows(expr: &Expr, lookback: DurationMs) -> Result<Vec<SelectorWindow<'_>>, &'static str> {
+pub(crate) fn windows(expr: &Expr, lookback: DurationMs) -> Result<Vec<SelectorWindow<'_>>, SkipReason> {
     let mut windows = Vec::new();
     let mut rest = vec![(expr, 0, 0)];
     while let Some((expr, mut oldest_ms, mut newest_ms)) = rest.pop() {
@@ -26,7 +28,7 @@ pub(crate) fn windows(expr: &Expr, lookback: DurationMs) -> Result<Vec<SelectorW
                     oldest_ms += offset_ms + millis(Some(&subquery.range))?;
                     newest_ms += offset_ms;
                 }
-                rest.extend(expr.children().rev().map(|child| (child, oldest_ms, newest_ms)));
+                rest.extend(operands(expr).into_iter().rev().map(|child| (child, oldest_ms, newest_ms)));
                 continue;
             }
         };
@@ -40,18 +42,18 @@ pub(crate) fn windows(expr: &Expr, lookback: DurationMs) -> Result<Vec<SelectorW
 }
 
 /// `@ start()` and `@ end()` are evaluation times of the query, so they read nothing beyond its other steps.
-fn offset_ms(offset: Option<&DurationExpr>, at: Option<AtModifier>) -> Result<i64, &'static str> {
+fn offset_ms(offset: Option<&DurationExpr>, at: Option<AtModifier>) -> Result<i64, SkipReason> {
     match at {
-        Some(AtModifier::Timestamp(_)) => Err("it reads a fixed time with @"),
+        Some(AtModifier::Timestamp(_)) => Err(SkipReason::FixedTime),
         Some(AtModifier::Start | AtModifier::End) | None => millis(offset),
     }
 }
 
-fn millis(duration: Option<&DurationExpr>) -> Result<i64, &'static str> {
+fn millis(duration: Option<&DurationExpr>) -> Result<i64, SkipReason> {
     match duration {
         None => Ok(0),
         Some(DurationExpr::Literal(ns)) => Ok(ns / NS_PER_MS),
-        Some(DurationExpr::Computed(_)) => Err("its range or offset is an expression"),
+        Some(DurationExpr::Computed(_)) => Err(SkipReason::ComputedDuration),
     }
 }
 
@@ -73,7 +75,7 @@ mod tests {
             let describe =
                 |window: SelectorWindow<'_>| format!("{} {} {}", window.selector.name, window.oldest, window.newest);
             let found = windows(&expr, DurationMs::mins(5)).map(|all| Vec::from_iter(all.into_iter().map(describe)));
-            assert_eq!(found.map_or_else(str::to_owned, |all| all.join(", ")), expected);
+            assert_eq!(found.map_or_else(|reason| reason.to_string(), |all| all.join(", ")), expected);
         }
     }
 }

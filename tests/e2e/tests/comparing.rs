@@ -37,7 +37,7 @@ struct Site {
 }
 
 impl Site {
-    /// Narthex lacks the first ten minutes and the last one, and has a second site. Three metrics have a fault there.
+    /// Narthex lacks the first ten minutes and the last one, and has a second site. Some metrics have a fault there.
     fn start() -> Result<Option<Site>> {
         harness::use_real_clock();
         let tool = Tool::new()?;
@@ -69,6 +69,12 @@ impl Site {
         central.push(own_label);
         original.push(series("of_standby", "a", end_ms, |n| n as f64));
         central.push(with_label(series("of_standby", "a", end_ms - 1000, |n| n as f64 + 0.5), "cluster", "eu"));
+        original.push(series("dropped", "a", end_ms, |_| 1.0));
+        original.push(with_label(series("other", "a", end_ms, |_| 1.0), "team", "shop"));
+        let mut stopped = series("stopped", "a", end_ms, |_| 1.0);
+        original.push(stopped.clone());
+        stopped.samples.truncate(100);
+        central.push(with_label(stopped, "cluster", "eu"));
         write::push(&mut prometheus.client, &original)?;
         write::push(&mut narthex.client, &central)?;
         Ok(Some(Site { tool, narthex, prometheus, end_s: end_ms / 1000 - 120 }))
@@ -84,11 +90,17 @@ impl Site {
         self.tool.check(&self.command(file, flags)?, code, words)
     }
 
-    fn json(&self, file: &str, flags: &str) -> Result<Value> {
+    /// Standard output, or standard error if there is none.
+    fn output(&self, file: &str, flags: &str) -> Result<String> {
         let mut command = process::command(&binary()?);
-        command.arg("tool").args(self.command(file, flags)?.split(' ')).arg("--format=json");
+        command.arg("tool").args(self.command(file, flags)?.split_whitespace());
         let output = command.current_dir(self.tool.path("")).env("no_proxy", "*").output()?;
-        serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))
+        Ok(String::from_utf8(if output.stdout.is_empty() { output.stderr } else { output.stdout })?)
+    }
+
+    fn json(&self, file: &str, flags: &str) -> Result<Value> {
+        let output = self.output(file, &format!("{flags} --format=json"))?;
+        serde_json::from_str(&output).context(output)
     }
 }
 
@@ -103,7 +115,7 @@ fn a_missing_series_a_missing_sample_and_a_wrong_value_are_differences() -> Resu
     ] {
         site.check(
             query,
-            "",
+            "--verbose",
             3,
             &["different: queries:1", words, "the raw samples differ too", "0 equal, 1 different"],
         )?;
@@ -113,11 +125,61 @@ fn a_missing_series_a_missing_sample_and_a_wrong_value_are_differences() -> Resu
     site.check("of_standby", "--tolerance=5%", 0, &["1 equal"])?;
     site.check("no_series", "--tolerance=50%", 3, &[])?;
     site.check("sum by (cluster) (up) / sum(up)", "", 3, &["the raw samples of that point are equal"])?;
-    let found = site.json("sum(wrong_value)", "")?;
+    let found = site.json("sum(wrong_value)", "--latencies")?;
     let difference = &found["queries"][0]["difference"];
     ensure!(difference["narthex"] == json!(["3.01"]) && difference["rawSamples"] == "different", "{found}");
     ensure!(found["narthex"]["latency"]["totalSeconds"].as_f64() > Some(0.0), "{found}");
+    check_series_are_compared(&site)
+}
+
+fn check_series_are_compared(site: &Site) -> Result<()> {
+    let queries = "dropped == 0\nrate(dropped[1d])\nsum(dropped)\nup == 0\nvector(1)";
+    let listed = "different series: dropped\n    in the last 28m, Narthex lacks 1 of 1 series, such as dropped{job=\"api\", pod=\"a\"}";
+    let text = site.output(queries, &format!("--start={}", site.end_s - 28 * 60))?;
+    ensure!(text.starts_with("compared 4 of 5 queries (80 %), and the series of 2 of 2 selectors\n"), "{text}");
+    ensure!(text.contains(listed) && text.matches("read by queries:").count() == 3, "{text}");
+    ensure!(!text.contains("different: ") && !text.contains("latency"), "{text}");
+    site.check("dropped == 0", "", 3, &["0 equal, 1 different"])?;
+    site.check("stopped == 0", "", 3, &["in the last 5m, Narthex lacks 1 of 1 series"])?;
+    site.check("up == 0", "", 0, &["0 equal, 0 different, 1 empty"])?;
+    site.check("vector(1)\nunknown == 0", "", 1, &["it reads no series", "nothing was compared"])?;
+    for (variable, metric) in [
+        ("label_values(dropped, job)", "dropped"),
+        ("query_result(dropped)", "dropped"),
+        ("dropped", "dropped"),
+        ("label_values(team)", "other"),
+    ] {
+        let found = site.json(&dashboard(json!({"query": variable}), r#"up{job!="$v-"}"#), "")?;
+        let differing = &found["differentMetrics"][0];
+        ensure!(differing["metric"] == metric && differing["readBy"] == json!(["queries: D: variable v"]), "{found}");
+    }
     Ok(())
+}
+
+/// A dashboard with one query, and the variable `v`.
+fn dashboard(mut variable: Value, query: &str) -> String {
+    variable["name"] = "v".into();
+    variable["type"] = "query".into();
+    json!({"title": "D", "templating": {"list": [variable]}, "panels": [{"targets": [{"expr": query}]}]}).to_string()
+}
+
+fn check_variable_queries(site: &Site) -> Result<()> {
+    for (query, regex, value) in [
+        ("query_result(up)", r#"/",pod="(b)"} 1 /"#, "b"),
+        (r#"up{pod="c"}"#, r#"/^up{job="api",pod="(.)"}$/"#, "c"),
+        ("query_result(scalar(count(up)))", "", "3"),
+        ("label_values({}, job)", "", "api"),
+        ("label_names(ropp)", "/^[p-z].*/", "pod"),
+        ("metrics(^work)", "", "work_total"),
+    ] {
+        let found = site.json(&dashboard(json!({"query": query, "regex": regex}), r#"up{job!="$v-"}"#), "")?;
+        ensure!(found["queries"][0]["query"] == format!(r#"up{{job!="{value}-"}}"#), "{query}: {found}");
+    }
+    for (query, reason) in [(r#"up{zone="$v"}"#, "v is empty"), (r#"up{zone="$w"}"#, "w is not defined")] {
+        let file = dashboard(json!({"query": "label_values(up, zone)"}), query);
+        site.check(&file, "", 1, &[reason, "skipped for a variable: 1", "0 empty on both, 0 failed, 1 skipped"])?;
+    }
+    site.check(&dashboard(json!({"query": "label_values(up, zone)"}), r#"up{zone="$v"}"#), "--var=v=", 0, &["1 equal"])
 }
 
 #[test]
@@ -131,7 +193,7 @@ fn a_dashboard_is_equal_within_the_labels_and_the_time_that_both_servers_have() 
         ("unknown", "empty"),
         ("rate(work_total[35m])", "skipped"),
         ("health", "skipped"),
-        ("sum(", "skipped"),
+        ("up * on (job) up", "skipped"),
     ];
     let variables = json!([
         {"name": "pod", "type": "query", "query": "label_values(up{job=\"$job\"}, pod)", "includeAll": true},
@@ -147,7 +209,12 @@ fn a_dashboard_is_equal_within_the_labels_and_the_time_that_both_servers_have() 
     }
     ensure!(found["queries"][0]["query"].as_str().is_some_and(|query| query.contains(r"(a\\.1|b|c)")), "{found}");
     let summary = "4 equal, 0 different, 1 empty on both, 0 failed, 3 skipped";
-    site.check(&dashboard, "", 0, &[r#"restricted to {cluster="eu"}"#, "latency of the reference", summary])?;
+    site.check(
+        &dashboard,
+        "--latencies",
+        0,
+        &[r#"restricted to {cluster="eu"}"#, "latency of the reference", summary],
+    )?;
     site.check(&dashboard, "--var=cluster=eu --var=pod=b --verbose", 0, &[r#"pod=~"b""#, summary])?;
     site.check("up", "", 0, &[r#"Narthex does not store {replica="a"}"#])?;
     site.check(&dashboard, "--var=work=1", 1, &["--var sets work, which no file uses"])?;
@@ -156,15 +223,89 @@ fn a_dashboard_is_equal_within_the_labels_and_the_time_that_both_servers_have() 
     site.check("no_series", r#"--match={cluster="us"}"#, 0, &["1 equal"])?;
     site.check("up", r#"--match={cluster="asia"}"#, 1, &[r#"has no result for count(up{cluster=~"asia"})"#])?;
     site.check("up", "--start=-1h", 3, &["Narthex has nothing"])?;
-    site.check("unknown\nhealth", "", 1, &["nothing was compared"])
+    site.check("unknown\nhealth", "", 1, &["nothing was compared"])?;
+    check_variable_queries(&site)
 }
 
-/// A server whose every series has the value 1, and whose `topk` chooses `pod`. Returns the heads of its requests.
+#[test]
+fn info_joins_within_the_site() -> Result<()> {
+    harness::use_real_clock();
+    let tool = Tool::new()?;
+    let start = |name: &str| {
+        Setup::narthex(&tool.path(name))?.with_flag("--enable-feature=promql-experimental-functions").start()
+    };
+    let (mut narthex, mut reference) = (start("narthex")?, start("reference")?);
+    let end_ms = now_ms();
+    let of_target = |name, instance| with_label(series(name, "a", end_ms, |_| 1.0), "instance", instance);
+    // The second target has no info series, and `info` keeps its series.
+    let original =
+        [of_target("up", "1"), of_target("up", "2"), with_label(of_target("target_info", "1"), "version", "1")];
+    write::push(&mut reference.client, &original)?;
+    for site in ["eu", "us"] {
+        write::push(&mut narthex.client, &original.clone().map(|series| with_label(series, "cluster", site)))?;
+    }
+    fs::write(tool.path("queries"), "info(up)\ninfo(up, {version=~'.*'})\ninfo(up, {version='1'})")?;
+    let urls = format!("--url={} --reference={}", narthex.setup.address(), reference.setup.address());
+    tool.check(&format!(r#"compare {urls} --match={{cluster="eu"}} queries"#), 0, &["3 equal"])
+}
+
+#[test]
+fn folders_are_read_to_their_end_and_only_promql_is_sent() -> Result<()> {
+    let tool = Tool::new()?;
+    let (narthex, _) = fake_api("a")?;
+    let (reference, requests) = fake_api("b")?;
+    let command = |paths: &str| format!("compare --url={narthex} --reference={reference} --start=-1h {paths}");
+    let alert = json!({"title": "A", "data": [{"model": {"expr": "rate(up[$__rate_interval])"}}]});
+    for (name, text) in [
+        ("all/a/broken.json", "{% raw %}\n{}".to_owned()),
+        ("all/b/alerts.yml", json!({"apiVersion": 1, "groups": [{"name": "g", "rules": [alert]}]}).to_string()),
+        ("all/.git/hidden.json", "{".to_owned()),
+        ("none/README.md", "text".to_owned()),
+    ] {
+        fs::create_dir_all(tool.path(name).parent().context("a folder")?)?;
+        fs::write(tool.path(name), text)?;
+    }
+    std::os::unix::fs::symlink("..", tool.path("all/b/loop"))?;
+    let words = ["unreadable: all/a/broken.json: invalid JSON", "unreadable: gone: No such", "none: the folder has no"];
+    tool.check(&command("gone none all"), 1, &[&words[..], &["1 equal", "unreadable files: 3"]].concat())?;
+    tool.check(&command("all/a"), 1, &["broken.json: invalid JSON: key must be a string at line 1"])?;
+    fs::write(tool.path("list"), "up\npassword is secret")?;
+    fs::write(tool.path("variable"), dashboard(json!({"query": "SELECT secret"}), "up{job='$v'}"))?;
+    tool.check(&command("list variable"), 1, &["failed: list:2", "cannot parse it", "1 failed, 1 skipped"])?;
+    let requests = Vec::from_iter(requests.try_iter());
+    ensure!(!requests.is_empty() && !requests.concat().contains("secret"), "{requests:?}");
+    Ok(())
+}
+
+#[test]
+fn missing_native_histograms_get_a_hint_and_large_selectors_are_counted() -> Result<()> {
+    let tool = Tool::new()?;
+    let api = |histograms: Value, count: &'static str| {
+        fake_server::listen(move |_, body| {
+            let body = String::from_utf8_lossy(body);
+            let (status, result) = match ["last_over_time", "large", "count"].map(|word| body.contains(word)) {
+                [true, true, true] => ("200 OK", json!([{"metric": {"__name__": "large"}, "value": [1, count]}])),
+                [true, true, false] => ("422 Unprocessable Entity", json!([])),
+                [true, false, _] => ("200 OK", histograms.clone()),
+                [false, ..] => ("200 OK", json!([])),
+            };
+            let response = json!({"status": "success", "data": {"resultType": "vector", "result": result}});
+            Page { status, content_type: "application/json", body: response.to_string().into() }
+        })
+    };
+    let histogram = json!({"metric": {"__name__": "latency"}, "histogram": [1, {"count": "1", "sum": "1"}]});
+    let (narthex, reference) = (api(json!([]), "90")?, api(json!([histogram]), "100")?);
+    fs::write(tool.path("queries"), "latency\nlarge")?;
+    let words = ["send_native_histograms: true", "lacks 10 of 100 series\n    read by queries:2"];
+    tool.check(&format!("compare --url={narthex} --reference={reference} --start=-1h queries"), 3, &words)
+}
+
+/// A server whose every series has the value 1, and whose `topk` chooses `pod`. Returns its requests.
 fn fake_api(pod: &'static str) -> Result<(String, mpsc::Receiver<String>)> {
     let (sender, requests) = mpsc::channel();
     let address = fake_server::listen(move |head, body| {
-        drop(sender.send(head.to_owned()));
         let body = String::from_utf8_lossy(body);
+        drop(sender.send(format!("{head}{body}")));
         let mut pods = if body.contains("topk") { vec![pod] } else { vec!["a", "b"] };
         // The operands of this join are equal, and its result is not.
         if pod == "a" && body.contains("unless") {

@@ -16,7 +16,7 @@ use crate::flags::model_duration;
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct CompareFlags {
-    /// Grafana dashboards, rule files, Prometheus' query log, or lists with one query per line.
+    /// Grafana dashboards and alerts, rule files, Prometheus' query log, lists with one query per line, or folders.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<String>,
     /// Narthex: one process, or a querier.
@@ -68,6 +68,9 @@ pub(super) struct CompareFlags {
     /// List every query, also those that are equal, empty or skipped.
     #[arg(long = "verbose")]
     verbose: bool,
+    /// Also report how long the queries took on each server.
+    #[arg(long = "latencies")]
+    latencies: bool,
 }
 
 impl CompareFlags {
@@ -86,8 +89,8 @@ impl CompareFlags {
         match report.conclusion() {
             Conclusion::Equal => Ok(ExitCode::SUCCESS),
             Conclusion::Different => Ok(ExitCode::from(3)),
-            Conclusion::Failed => bail!("some queries failed"),
-            Conclusion::NothingCompared => bail!("nothing was compared: all queries were empty or skipped"),
+            Conclusion::Failed => bail!("some queries failed, or some files cannot be read"),
+            Conclusion::NothingCompared => bail!("nothing was compared: all queries were skipped, or found no series"),
         }
     }
 
@@ -118,6 +121,7 @@ impl CompareFlags {
             end: self.end,
             lookback: self.lookback,
             tolerance: self.tolerance,
+            reports_latencies: self.latencies,
         }
     }
 }
