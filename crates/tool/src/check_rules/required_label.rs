@@ -191,14 +191,22 @@ impl Corrector<'_> {
             has_label |= self.correct(argument) && argument.value_type() != ValueType::Scalar;
         }
         let label = self.label;
+        let names_site = |matcher: &model::Matcher| matcher.name() == label && matcher.op() == MatchOp::Equal;
         match (call.function, &call.args[..]) {
+            // `info` matches info series only by `job` and `instance`.
+            ("info", [_, rest @ ..]) if has_label && !["job", "instance"].contains(&label) => {
+                if !rest.iter().flat_map(Expr::selectors).any(|selector| selector.matchers.iter().any(names_site)) {
+                    let advice = format!("Use `* on ({label}, job, instance) group_left (…) target_info` instead");
+                    self.findings.uncorrected.push(format!("`info` joins across {label}. {advice}"));
+                }
+                true
+            }
             ("scalar", [argument]) if has_label => {
                 let advice = format!("Join `{argument}` with `on ({label}) group_left ()` instead");
                 self.findings.uncorrected.push(format!("`scalar` is NaN with more than one {label}. {advice}"));
                 false
             }
             ("absent" | "absent_over_time", [argument]) => {
-                let names_site = |matcher: &model::Matcher| matcher.name() == label && matcher.op() == MatchOp::Equal;
                 let is_selector = matches!(argument.kind, ExprKind::Vector(_) | ExprKind::Matrix(_));
                 let is_of_one_site = is_selector && argument.selectors()[0].matchers.iter().any(names_site);
                 if has_label && !is_of_one_site {
@@ -310,6 +318,9 @@ mod tests {
             ("sum(a) and hour() > 8", [1, 1, 0]),
             ("vector(1) unless on () a", [0, 1, 0]),
             ("a / scalar(b)", [0, 1, 0]),
+            ("info(a)", [0, 1, 0]),
+            ("info(a, {version=~`.+`})", [0, 1, 0]),
+            ("info(a{site=`eu`}, {site=`eu`, version=~`.+`})", [0, 0, 0]),
         ] {
             let Findings { corrected, uncorrected, warnings } = findings(query).0;
             assert_eq!([corrected.len(), uncorrected.len(), warnings.len()], expected, "{query}");
