@@ -5,6 +5,7 @@ mod required_label;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
+use compare::RuleFormat;
 use config::rule_files::UnknownKeys;
 use model::quote::Quoted;
 use rules::{GroupDefinition, LoadOptions, LoadedFile, load};
@@ -71,29 +72,70 @@ impl RuleFindings {
     }
 }
 
-/// Checks rule files. Without any, it checks standard input (`stdin`).
+/// Checks files and folders with rules in any format of `compare`. Without any, it checks standard input (`stdin`).
 pub fn run(
-    files: &[String],
+    paths: &[String],
     stdin: &mut dyn Read,
     lint: &RuleLint,
     console: &mut Console<'_>,
 ) -> io::Result<CommandOutcome> {
     let mut findings = RuleFindings::default();
-    if files.is_empty() {
+    if paths.is_empty() {
         writeln!(console.out, "Checking standard input")?;
         let mut text = Vec::new();
         stdin.read_to_end(&mut text)?;
-        let loaded = load_groups("", &String::from_utf8_lossy(&text), lint);
+        let text = String::from_utf8_lossy(&text);
+        let loaded = load_format(RuleFormat::detect("", &text, &lint.load), "", &text, lint, console)?;
         let without_file = |error: String| error.strip_prefix(": ").map(str::to_owned).unwrap_or(error);
         let loaded = loaded.map_err(|errors| errors.into_iter().map(without_file).collect());
         report(loaded, lint, &mut findings, console)?;
-    } else {
-        check_files(files, lint, &mut findings, console)?;
+    }
+    for path in paths {
+        check_path(path, lint, &mut findings, console)?;
     }
     Ok(findings.outcome(lint.is_fatal))
 }
 
-/// Checks rule files and adds the results to `findings`.
+/// In a folder, it leaves out the files that are not meant to have rules, such as dashboards.
+fn check_path(path: &str, lint: &RuleLint, findings: &mut RuleFindings, console: &mut Console<'_>) -> io::Result<()> {
+    let mut has_checked = false;
+    for file in compare::list_files(path) {
+        let name = file.as_deref().unwrap_or(path);
+        let text = file.as_ref().map_err(ToString::to_string);
+        let text = text.and_then(|file| files::read(file).map_err(|e| format!("{file}: {e}")));
+        let detected = text.map(|text| (RuleFormat::detect(name, &text, &lint.load), text));
+        if name != path && matches!(detected, Ok((RuleFormat::NoRules, _))) {
+            continue;
+        }
+        has_checked = true;
+        writeln!(console.out, "Checking {name}")?;
+        let loaded = match detected {
+            Ok((format, text)) => load_format(format, name, &text, lint, console)?,
+            Err(error) => Err(vec![error]),
+        };
+        report(loaded, lint, findings, console)?;
+    }
+    if !has_checked {
+        writeln!(console.out, "Checking {path}")?;
+        report(Err(vec![format!("{path}: the folder has no rules")]), lint, findings, console)?;
+    }
+    Ok(())
+}
+
+fn load_format(
+    format: RuleFormat,
+    file: &str,
+    text: &str,
+    lint: &RuleLint,
+    console: &mut Console<'_>,
+) -> io::Result<Result<LoadedFile, Vec<String>>> {
+    let RuleFormat::Wrapped(groups) = format else { return Ok(load_groups(file, text, lint)) };
+    writeln!(console.out, "  not a plain rule file, so `rule_files` cannot load it")?;
+    let loaded = groups.map(|groups| LoadedFile { groups, has_ignored_documents: false });
+    Ok(loaded.map_err(|errors| errors.iter().map(ToString::to_string).collect()))
+}
+
+/// Checks rule files as a server loads them, and adds the results to `findings`.
 pub(crate) fn check_files(
     files: &[String],
     lint: &RuleLint,

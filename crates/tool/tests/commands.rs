@@ -115,6 +115,37 @@ fn rule_files_are_checked() {
 }
 
 #[test]
+fn rules_are_checked_in_every_format_of_compare() {
+    let groups = r#"[{"name": "g", "rules": [{"record": "r", "expr": "sum(up)"}]}]"#;
+    let grafana = |expr: &str| {
+        format!("apiVersion: 1\ngroups: [{{name: g, rules: [{{title: A, data: [{{model: {{expr: '{expr}'}}}}]}}]}}]")
+    };
+    let formats = Folder::with(&[
+        ("object.yml", &format!("kind: Service\n---\nkind: PrometheusRule\nspec: {{groups: {groups}}}")),
+        ("map.yml", &format!("kind: ConfigMap\ndata: {{a.rules: 'groups: {groups}'}}")),
+        ("mimirtool.yml", &format!("namespace: n\ngroups: {groups}")),
+        ("grafana.yml", &grafana("sum(rate(up[$__rate_interval]))")),
+        ("dashboard.json", r#"{"panels": []}"#),
+    ]);
+    let (outcome, out, _) = check_rules(&formats, "", "none");
+    assert_eq!((outcome, out.matches("SUCCESS: 1 rules found").count()), (CommandOutcome::Good, 4), "{out}");
+    let (outcome, _, errors) = formats.run(|console| {
+        let lint = RuleLint { required_labels: vec!["site".to_owned()], ..lint("none", false, console) };
+        check_rules::run(&[formats.path("")], &mut [].as_slice(), &lint, console).unwrap()
+    });
+    assert_eq!((outcome, errors.matches("aggregates across site").count()), (CommandOutcome::Lint, 4), "{errors}");
+    for (text, path, cause) in [
+        (grafana("up ="), "", "DIR/a.yml: g / A: 1:4: parse error"),
+        (format!("grups: {groups}"), "", "field grups not found"),
+        ("kind: Service".to_owned(), "a.yml", "field kind not found"),
+        ("kind: Service".to_owned(), "", "the folder has no rules"),
+    ] {
+        let (outcome, _, errors) = check_rules(&Folder::with(&[("a.yml", &text)]), path, "none");
+        assert!(outcome == CommandOutcome::Failed && errors.contains(cause), "{errors}");
+    }
+}
+
+#[test]
 fn rules_on_standard_input_have_no_file_name() {
     let folder = Folder::with(&[]);
     let found = folder.run(|console| {

@@ -171,7 +171,7 @@ struct CheckConfig {
 
 #[derive(Args, Debug, Clone)]
 struct CheckRules {
-    /// The rule files. Default: standard input.
+    /// Rule files, manifests, Grafana's alert provisioning files, or folders. Default: standard input.
     #[arg(value_name = "FILE")]
     files: Vec<String>,
     /// Exit with code 3 if an aggregation or join drops this label, and print the corrected expression. May be repeated.
