@@ -1,6 +1,6 @@
 //! `narthex tool compare`: runs a user's queries on Narthex and on a reference server, and compares the results.
 //!
-//! [`run`] reads the files (`files`, `input`), finds what both servers have (`scope`), and turns each panel into a query
+//! [`run()`] reads the files (`files`, `input`), finds what both servers have (`scope`), and turns each panel into a query
 //! (`plan`, `variables`). It compares the series of each selector (`series`), and gives each query a verdict (`check`).
 //! It only reads, and needs only Prometheus' query API.
 //! All functions block, and must not be called inside an async runtime.
