@@ -8,7 +8,8 @@ use serde_json::Value;
 use crate::dashboard;
 use crate::files::{FileError, has_document_extension};
 use crate::grafana_rules::{self, GrafanaRule};
-use crate::input::QueryGroup;
+use crate::input::{InputQuery, QueryGroup};
+use crate::reason::SkipReason;
 
 /// The content of a file, including the files inside it.
 #[derive(Default)]
@@ -40,13 +41,18 @@ impl FileContent {
     }
 
     fn search_file(&mut self, file: &str, text: &str, documents: &[Value], options: &LoadOptions) {
-        let mut has_rules = false;
+        let rule_count: usize = documents.iter().map(count_rules).sum();
+        let mut has_rules = rule_count > 0;
         for document in documents {
             has_rules |= self.search(file, document, "", options);
         }
         if has_rules {
             match rules::load_wrapped(file, text, options) {
                 Ok(groups) => {
+                    let count = rule_count.saturating_sub(groups.iter().map(|(_, group)| group.rules.len()).sum());
+                    if count > 0 {
+                        self.errors.push(FileError::MisplacedRules { file: file.to_owned(), count });
+                    }
                     let (loaded, written): (Vec<_>, Vec<_>) = groups.into_iter().unzip();
                     self.rule_groups.extend(loaded);
                     self.written_groups.extend(written);
@@ -64,6 +70,12 @@ impl FileContent {
         }
         if let Some(rule) = grafana_rules::parse(file, group, json) {
             self.grafana_rules.push(rule);
+            return false;
+        }
+        if json["kind"] == "GrafanaDashboard" && json["spec"].is_object() && json["spec"]["json"].is_null() {
+            let name = format!("{file}: {}", text(&json["metadata"]["name"]));
+            let entries = vec![InputQuery::skipped(name.clone(), SkipReason::ExternalDashboard)];
+            self.dashboards.push(QueryGroup { name, variables: None, entries });
             return false;
         }
         let grafana_rule_count = self.grafana_rules.len();
@@ -87,6 +99,15 @@ impl FileContent {
         }
         let is_group = json["name"].is_string() && !list(&json["rules"]).is_empty();
         has_rules || is_group && self.grafana_rules.len() == grafana_rule_count
+    }
+}
+
+/// Counts Prometheus rules wherever they are, so that a misspelled key above them cannot hide them.
+fn count_rules(json: &Value) -> usize {
+    match json {
+        Value::Object(_) if json["expr"].is_string() && (json["alert"].is_string() || json["record"].is_string()) => 1,
+        Value::Object(fields) => fields.values().map(count_rules).sum(),
+        _ => list(json).iter().map(count_rules).sum(),
     }
 }
 

@@ -20,6 +20,10 @@ pub enum FileError {
     TooLarge(String),
     #[error("{0}: the folder has no file that ends in .json, .yaml, .yml or .rules")]
     EmptyFolder(String),
+    #[error("{0}: not a regular file")]
+    Special(String),
+    #[error("{file}: {count} of its rules are outside `groups`, or `spec.groups` of an object; check the keys")]
+    MisplacedRules { file: String, count: usize },
     #[error("{file}: invalid JSON: {cause}")]
     Json { file: String, cause: serde_json::Error },
     #[error("{file}: invalid YAML: {cause}")]
@@ -49,7 +53,9 @@ pub fn list_files(path: &str) -> Vec<Result<String, FileError>> {
                 Err(cause) => files.push(Err(FileError::Io { file, cause })),
             }
         } else if has_document_extension(&file) {
-            files.push(Ok(file));
+            // Opening a named pipe would block. A dangling link gets its error when it is read.
+            let is_special = next.metadata().is_ok_and(|metadata| !metadata.is_file());
+            files.push(if is_special { Err(FileError::Special(file)) } else { Ok(file) });
         }
     }
     if files.is_empty() {

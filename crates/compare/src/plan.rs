@@ -60,7 +60,8 @@ impl Planner<'_> {
         let mut of_variables = Vec::new();
         let mut source = |name: &str, text: &str| {
             let query = VariableQuery::parse(text).ok_or_else(|| OptionsError::Query(text.to_owned()))?;
-            let response = query.run(self.servers, self.scope, globals.end - globals.range);
+            let response =
+                query.run(self.servers, self.scope, globals.end - globals.range).map_err(OptionsError::Server);
             let (action, selectors) = match &response {
                 // A query that the reference rejects is already broken.
                 Err(OptionsError::Server(errors))

@@ -15,6 +15,8 @@ pub(crate) enum SkipReason {
     NoLogEntry,
     #[error("the file lacks this library panel; export the dashboard for another instance")]
     LibraryPanel,
+    #[error("this GrafanaDashboard has no `spec.json`; export the dashboard from Grafana")]
+    ExternalDashboard,
     #[error("its data source is {0}")]
     DataSource(String),
     #[error("it is hidden in its panel")]
@@ -91,10 +93,6 @@ pub(crate) struct ServerErrors {
 }
 
 impl ServerErrors {
-    pub(crate) fn from_reference(error: QueryError) -> ServerErrors {
-        ServerErrors { narthex: None, reference: Some(error) }
-    }
-
     /// Returns both responses, that of Narthex first.
     pub(crate) fn join<T>(
         narthex: Result<T, QueryError>,

@@ -33,8 +33,7 @@ impl RuleFormat {
             if rule_groups.is_empty() && errors.is_empty() {
                 return if has("groups") { RuleFormat::Plain } else { RuleFormat::NoRules };
             }
-            // Groups below an arbitrary key may be a namespace, but a misspelled `groups` must not pass.
-            if !is_wrapper && documents.first().is_some_and(Value::is_object) {
+            if documents.first().is_some_and(has_mistaken_groups_key) {
                 return RuleFormat::Plain;
             }
         }
@@ -46,6 +45,13 @@ impl RuleFormat {
         }
         RuleFormat::Wrapped(if errors.is_empty() { Ok(rule_groups) } else { Err(errors) })
     }
+}
+
+/// `mimirtool rules print` puts groups below the names of their namespaces. A misspelled `groups` must not pass as one.
+fn has_mistaken_groups_key(document: &Value) -> bool {
+    let Some(fields) = document.as_object().filter(|fields| !fields.contains_key("kind")) else { return false };
+    let is_misspelled = |key: &str| key != "groups" && strsim::osa_distance(&key.to_lowercase(), "groups") <= 2;
+    fields.keys().any(|key| is_misspelled(key)) || fields.keys().eq(["rules"])
 }
 
 /// Returns a group with an alert for each Prometheus query of the rule.

@@ -32,6 +32,8 @@ pub(crate) struct ComparisonScope {
     pub(crate) ignored_labels: BTreeSet<String>,
     /// The metrics that have another value for a site label, each with that label. Remote write keeps such a value.
     pub(crate) conflicting_metrics: BTreeMap<String, String>,
+    /// These other values, by site label.
+    pub(crate) own_values: BTreeMap<String, Vec<String>>,
     /// The label names of the series that calls of `info` read.
     pub(crate) info_labels: BTreeSet<String>,
     pub(crate) start: TimestampMs,
@@ -54,6 +56,7 @@ impl ComparisonScope {
             site_labels,
             unstored_labels,
             conflicting_metrics: BTreeMap::new(),
+            own_values: BTreeMap::new(),
             info_labels: BTreeSet::new(),
             start: searched.0,
             end,
@@ -69,9 +72,14 @@ impl ComparisonScope {
         }
         for (name, value) in &scope.site_labels {
             let selector = format!("{{{0}!=\"\",{0}!={1}}}", label_name(name), quoted(value.as_bytes()));
-            let found =
-                server::label_values(&servers.reference, Some(METRIC_NAME), Some(&selector), (scope.start, end));
-            let metrics = found.map_err(unusable(&servers.reference))?;
+            let values = |label: &str| {
+                server::label_values(&servers.reference, Some(label), Some(&selector), (scope.start, end))
+                    .map_err(unusable(&servers.reference))
+            };
+            let metrics = values(METRIC_NAME)?;
+            if !metrics.is_empty() {
+                scope.own_values.insert(name.clone(), values(name)?);
+            }
             scope.conflicting_metrics.extend(metrics.into_iter().map(|metric| (metric, name.clone())));
         }
         Ok(scope)
@@ -92,15 +100,18 @@ impl ComparisonScope {
 
     /// The error says why the selector cannot be restricted to the site.
     pub(crate) fn check(&self, selector: &Selector) -> Result<(), SkipReason> {
-        if let Some((metric, label)) =
-            self.conflicting_metrics.iter().find(|(metric, _)| selector.accepts(METRIC_NAME, metric))
-        {
+        if let Some((metric, label)) = self.own_site_label(selector) {
             return Err(SkipReason::OwnSiteLabel { metric: metric.clone(), label: label.clone() });
         }
         match self.excluded_site_label(selector) {
             Some((label, value)) => Err(SkipReason::ExcludesSite { label: label.clone(), value: value.clone() }),
             None => Ok(()),
         }
+    }
+
+    /// A metric of the selector that has its own value for a site label, and that label.
+    pub(crate) fn own_site_label(&self, selector: &Selector) -> Option<(&String, &String)> {
+        self.conflicting_metrics.iter().find(|(metric, _)| selector.accepts(METRIC_NAME, metric))
     }
 
     pub(crate) fn excluded_site_label(&self, selector: &Selector) -> Option<(&String, &String)> {
@@ -116,6 +127,19 @@ impl ComparisonScope {
     pub(crate) fn for_narthex(&self, expr: &Expr) -> String {
         let mut expr = expr.clone();
         self.replace_site_matchers(&mut expr, &self.site_matchers());
+        expr.to_string()
+    }
+
+    /// Also selects the series that keep their own value for a site label. Other sites may have such series too.
+    pub(crate) fn for_narthex_with_own_values(&self, expr: &Expr) -> String {
+        let matchers = self.site_labels.iter().map(|(name, value)| {
+            let values = self.own_values.get(name).into_iter().flatten().chain([value]);
+            let pattern = Vec::from_iter(values.map(|value| escape_pattern(value))).join("|");
+            // The pattern can exceed the size limit.
+            Matcher::new(name, MatchOp::Regex, &pattern).unwrap_or_else(|_| pattern_matcher(name, ".+"))
+        });
+        let mut expr = expr.clone();
+        self.replace_site_matchers(&mut expr, &Vec::from_iter(matchers));
         expr.to_string()
     }
 
@@ -246,6 +270,7 @@ pub(crate) mod tests {
             unstored_labels: LabelSet::new(),
             ignored_labels: ["cluster".to_owned()].into(),
             conflicting_metrics: [("es_health".to_owned(), "cluster".to_owned())].into(),
+            own_values: [("cluster".to_owned(), vec!["search".to_owned()])].into(),
             info_labels: ["cluster".to_owned(), "version".to_owned()].into(),
             start: TimestampMs(1_000),
             end: TimestampMs(3_601_000),

@@ -13,6 +13,9 @@ use crate::server::{self, EvaluationTimes, Servers};
 
 /// Bounds the cost of a selector.
 const WINDOW_MAX: DurationMs = DurationMs::hours(1);
+/// Two scrapers or rulers see a series begin and end at other times. So a server lacks a series only if it also has no
+/// sample this long before or after the window.
+const EDGE_MARGIN: DurationMs = DurationMs::mins(1);
 
 #[derive(Default)]
 pub(crate) struct SeriesComparison {
@@ -42,6 +45,17 @@ enum Listing {
     CountOfMetric,
 }
 
+/// How many series a label set in the responses stands for on each server.
+#[derive(Default)]
+struct SeriesCount {
+    narthex: u64,
+    reference: u64,
+    /// Whether the reference has a native histogram.
+    is_histogram: bool,
+}
+
+type SeriesCounts = BTreeMap<LabelSet, SeriesCount>;
+
 /// The long window finds sparse series. The short one finds series that have stopped arriving on one server.
 ///
 /// It uses queries, because the series API may list series from outside the time range.
@@ -67,19 +81,36 @@ fn compare_window(
     selector: &Selector,
     window: DurationMs,
 ) -> Result<SeriesComparison, ServerErrors> {
-    let request = |listing: Listing| {
-        let query = |server, selector: String| {
-            let series = format!("last_over_time({selector}[{window}])");
+    let has_own_site_label = scope.own_site_label(selector).is_some();
+    let expr = selector.to_expr();
+    let of_narthex =
+        if has_own_site_label { scope.for_narthex_with_own_values(&expr) } else { scope.for_narthex(&expr) };
+    let of_reference = scope.for_reference(&expr);
+    let list = |listing: Listing, margin: DurationMs| {
+        let query = |server, selector: &str| {
+            let series = format!("last_over_time({selector}[{}])", DurationMs(window.0 + 2 * margin.0));
             let query = match listing {
                 Listing::Series => series,
                 Listing::CountOfMetric => format!("count by ({METRIC_NAME}) ({series})"),
             };
-            server::query(server, &query, EvaluationTimes::Instant(scope.end))
+            server::query(server, &query, EvaluationTimes::Instant(scope.end + margin))
         };
-        let expr = selector.to_expr();
-        let of_narthex = query(&servers.narthex, scope.for_narthex(&expr));
-        let results = ServerErrors::join(of_narthex, query(&servers.reference, scope.for_reference(&expr)))?;
-        Ok(compare_results(scope, results, listing, window))
+        let results =
+            ServerErrors::join(query(&servers.narthex, &of_narthex), query(&servers.reference, &of_reference))?;
+        Ok(count_series(scope, results, listing))
+    };
+    let request = |listing: Listing| {
+        let mut counts = list(listing, DurationMs::ZERO)?;
+        if has_own_site_label {
+            // Further series in Narthex may belong to another site.
+            counts.retain(|_, count| count.reference > 0);
+            counts.values_mut().for_each(|count| count.narthex = count.narthex.min(count.reference));
+        }
+        if counts.values().all(|count| count.narthex == count.reference) {
+            return Ok(SeriesComparison { has_series: !counts.is_empty(), differences: BTreeMap::new() });
+        }
+        let differences = find_differences(counts, &list(listing, EDGE_MARGIN)?, window);
+        Ok(SeriesComparison { has_series: true, differences })
     };
     request(Listing::Series).or_else(|errors: ServerErrors| {
         let is_too_large = [&errors.narthex, &errors.reference].into_iter().flatten().all(|error| error.is_limit());
@@ -87,40 +118,52 @@ fn compare_window(
     })
 }
 
-fn compare_results(
-    scope: &ComparisonScope,
-    results: [QueryResult; 2],
-    listing: Listing,
-    window: DurationMs,
-) -> SeriesComparison {
-    let mut values = BTreeMap::<LabelSet, [Option<PointValue>; 2]>::new();
-    for (side, result) in results.into_iter().enumerate() {
-        for mut series in result.series {
+fn count_series(scope: &ComparisonScope, results: [QueryResult; 2], listing: Listing) -> SeriesCounts {
+    let [narthex, reference] = results.map(|result| {
+        result.series.into_iter().filter_map(|mut series| {
             series.labels.retain(|name, _| !scope.ignored_labels.contains(name));
-            values.entry(series.labels).or_default()[side] = series.points.pop().map(|(_, value)| value);
-        }
+            Some((series.labels, series.points.pop()?.1))
+        })
+    });
+    let count = |value: &PointValue| match (listing, value) {
+        (Listing::CountOfMetric, PointValue::Float(count)) => u64::from(*count as u32),
+        _ => 1,
+    };
+    let mut counts = SeriesCounts::new();
+    for (labels, value) in narthex {
+        counts.entry(labels).or_default().narthex = count(&value);
     }
-    // Narthex has these series under another value of the site label.
-    values.retain(|labels, _| labels.get(METRIC_NAME).is_none_or(|name| !scope.conflicting_metrics.contains_key(name)));
-    let has_series = !values.is_empty();
+    for (labels, value) in reference {
+        let entry = counts.entry(labels).or_default();
+        entry.reference = count(&value);
+        entry.is_histogram = matches!(value, PointValue::Histogram(_));
+    }
+    counts
+}
+
+/// Returns the differences by metric name.
+fn find_differences(
+    counts: SeriesCounts,
+    with_margin: &SeriesCounts,
+    window: DurationMs,
+) -> BTreeMap<String, SeriesDifference> {
     let mut differences = BTreeMap::<String, SeriesDifference>::new();
-    for (labels, sides) in values {
-        let [narthex, reference] = sides.each_ref().map(|value| match (listing, value) {
-            (Listing::CountOfMetric, Some(PointValue::Float(count))) => u64::from(*count as u32),
-            _ => u64::from(value.is_some()),
-        });
+    for (labels, count) in counts {
+        let wider = with_margin.get(&labels).unwrap_or(&count);
+        let missing = count.reference.saturating_sub(wider.narthex);
+        let extra = count.narthex.saturating_sub(wider.reference);
         let metric = differences.entry(labels.get(METRIC_NAME).cloned().unwrap_or_default()).or_default();
-        if metric.missing_count == 0 && (narthex < reference || narthex > reference && metric.extra_count == 0) {
+        if metric.missing_count == 0 && (missing > 0 || extra > 0 && metric.extra_count == 0) {
             metric.example = labels;
         }
         metric.window = window;
-        metric.reference_count += reference;
-        metric.missing_count += reference.saturating_sub(narthex);
-        metric.extra_count += narthex.saturating_sub(reference);
-        metric.lacks_native_histograms |= matches!(sides, [None, Some(PointValue::Histogram(_))]);
+        metric.reference_count += count.reference;
+        metric.missing_count += missing;
+        metric.extra_count += extra;
+        metric.lacks_native_histograms |= missing > 0 && count.is_histogram;
     }
     differences.retain(|_, metric| metric.count() > 0);
-    SeriesComparison { has_series, differences }
+    differences
 }
 
 impl SeriesDifference {

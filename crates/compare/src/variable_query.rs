@@ -5,13 +5,14 @@
 use model::{METRIC_NAME, MatchOp, Matcher, TimestampMs};
 use promql::ast::{Expr, ValueType};
 use promql::{ParseOptions, parse_expr};
+use sample_transfer::Connection;
 
 use crate::interpolate::escape_pattern;
-use crate::reason::{OptionsError, ServerErrors};
+use crate::reason::ServerErrors;
 use crate::result::LabelSet;
 use crate::scope::ComparisonScope;
 use crate::selectors::{self, Selector};
-use crate::server::{self, EvaluationTimes, Servers};
+use crate::server::{self, EvaluationTimes, QueryError, Servers};
 
 pub(crate) enum VariableQuery {
     LabelValues {
@@ -61,37 +62,47 @@ impl VariableQuery {
         })
     }
 
-    /// The options are those of the reference, from `start` to the end of the scope.
+    /// The options are those of the reference, from `start` to the end of the scope. Narthex gets the request too,
+    /// because the dashboard is blank if it fails there.
     pub(crate) fn run(
         &self,
         servers: &Servers,
         scope: &ComparisonScope,
         start: TimestampMs,
-    ) -> Result<VariableResponse, OptionsError> {
+    ) -> Result<VariableResponse, ServerErrors> {
         let range = (start, scope.end);
-        let reference = &servers.reference;
-        let on_reference = |selector: &Selector| scope.for_reference(&selector.to_expr());
+        let on_both =
+            |expr: Option<&Expr>, request: &dyn Fn(&Connection, Option<&str>) -> Result<Vec<String>, QueryError>| {
+                let of_narthex = request(&servers.narthex, expr.map(|expr| scope.for_narthex(expr)).as_deref());
+                let of_reference = request(&servers.reference, expr.map(|expr| scope.for_reference(expr)).as_deref());
+                ServerErrors::join(of_narthex, of_reference).map(|[_, lines]| lines)
+            };
         // The reference lacks a site label, but Grafana will find it in Narthex.
         let site_value = |label: &str| scope.site_labels.get(label).map(|value| vec![value.clone()]);
         let (lines, selectors) = match self {
             VariableQuery::LabelValues { label, selector } => {
-                let request = || server::label_values(reference, Some(label), Some(&on_reference(selector)), range);
-                (site_value(label).map_or_else(request, Ok), vec![selector.clone()])
+                let values = on_both(Some(&selector.to_expr()), &|server, selector| {
+                    server::label_values(server, Some(label), selector, range)
+                })?;
+                (site_value(label).unwrap_or(values), vec![selector.clone()])
             }
             VariableQuery::AllLabelValues(matcher) => match site_value(matcher.name()) {
-                Some(values) => (Ok(values), Vec::new()),
-                None => return all_label_values(servers, scope, matcher, start).map_err(OptionsError::Server),
+                Some(values) => (values, Vec::new()),
+                None => return all_label_values(servers, scope, matcher, start),
             },
-            VariableQuery::LabelNames(selector) => (
-                server::label_values(reference, None, selector.as_ref().map(on_reference).as_deref(), range),
-                Vec::new(),
-            ),
+            VariableQuery::LabelNames(selector) => {
+                let names = on_both(selector.as_ref().map(Selector::to_expr).as_ref(), &|server, selector| {
+                    server::label_values(server, None, selector, range)
+                })?;
+                (names, Vec::new())
+            }
             VariableQuery::Series(selector) => {
-                let series = server::series(reference, &on_reference(selector), range);
-                (series.map(|series| series.iter().map(series_text).collect()), vec![selector.clone()])
+                let lines = on_both(Some(&selector.to_expr()), &|server, selector| {
+                    Ok(server::series(server, selector.unwrap_or_default(), range)?.iter().map(series_text).collect())
+                })?;
+                (lines, vec![selector.clone()])
             }
             VariableQuery::QueryResult(expr) => {
-                let result = server::query(reference, &scope.for_reference(expr), EvaluationTimes::Instant(scope.end));
                 let line = |series: &crate::result::Series| {
                     let (at, value) = series.points.first()?;
                     Some(match expr.value_type() {
@@ -99,10 +110,13 @@ impl VariableQuery {
                         _ => format!("{} {value} {}", series_text(&series.labels), at.0),
                     })
                 };
-                (result.map(|result| result.series.iter().filter_map(line).collect()), selectors::read_by(expr))
+                let lines = on_both(Some(expr), &|server, query| {
+                    let result = server::query(server, query.unwrap_or_default(), EvaluationTimes::Instant(scope.end))?;
+                    Ok(result.series.iter().filter_map(line).collect())
+                })?;
+                (lines, selectors::read_by(expr))
             }
         };
-        let lines = lines.map_err(|error| OptionsError::Server(ServerErrors::from_reference(error)))?;
         Ok(VariableResponse { lines, selectors })
     }
 }

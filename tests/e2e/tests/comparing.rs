@@ -67,6 +67,13 @@ impl Site {
         let own_label = with_label(series("health", "a", end_ms, |_| 1.0), "cluster", "search");
         original.push(own_label.clone());
         central.push(own_label);
+        original.push(with_label(series("dropped_health", "a", end_ms, |_| 1.0), "cluster", "search"));
+        // Only the reference has a sample of these series in the last five minutes before `end_s`.
+        for (pod, last_ms, offset_ms) in [("ended", end_ms - 410_000, -14_000), ("new", end_ms - 125_000, 14_000)] {
+            let one = |at_ms| Series { samples: vec![(at_ms, 1.0)], ..series("churn", pod, end_ms, |_| 1.0) };
+            original.push(one(last_ms));
+            central.push(with_label(one(last_ms + offset_ms), "cluster", "eu"));
+        }
         original.push(series("of_standby", "a", end_ms, |n| n as f64));
         central.push(with_label(series("of_standby", "a", end_ms - 1000, |n| n as f64 + 0.5), "cluster", "eu"));
         original.push(series("dropped", "a", end_ms, |_| 1.0));
@@ -154,6 +161,98 @@ fn check_series_are_compared(site: &Site) -> Result<()> {
         ensure!(differing["metric"] == metric && differing["readBy"] == json!(["queries: D: variable v"]), "{found}");
     }
     Ok(())
+}
+
+#[test]
+fn series_that_another_scraper_sees_seconds_later_are_no_difference() -> Result<()> {
+    let Some(site) = Site::start()? else { return Ok(()) };
+    site.check("churn == 0", "", 0, &["compared 1 of 1 queries"])
+}
+
+#[test]
+fn a_missing_metric_with_its_own_site_label_is_a_difference() -> Result<()> {
+    let Some(site) = Site::start()? else { return Ok(()) };
+    site.check("up\ndropped_health == 0", "", 3, &["different series: dropped_health"])?;
+    site.check("up\nhealth == 0", "", 0, &["the series of 2 of 2 selectors", "1 skipped"])
+}
+
+#[test]
+fn a_variable_fails_if_only_narthex_rejects_its_query() -> Result<()> {
+    let tool = Tool::new()?;
+    let api = |status: &'static str| {
+        fake_server::listen(move |head, body| {
+            let vector = json!({"resultType": "vector", "result": [{"metric": {}, "value": [1, "1"]}]});
+            let (status, data) = match (head.contains("/query"), String::from_utf8_lossy(body).contains("sum")) {
+                (true, false) => ("200 OK", vector),
+                (true, true) => (status, vector),
+                (false, _) => (status, json!([])),
+            };
+            let body = json!({"status": "success", "data": data}).to_string().into();
+            Page { status, content_type: "application/json", body }
+        })
+    };
+    let (reference, working, limited) = (api("200 OK")?, api("200 OK")?, api("422 Unprocessable Entity")?);
+    for query in ["label_values(up, job)", "label_names()", "up", "query_result(sum(up))"] {
+        let variable = json!({"query": query, "includeAll": true, "allValue": ".*"});
+        fs::write(tool.path("file"), dashboard(variable, "up{job=~'$v'}"))?;
+        let command = |narthex: &str| format!("compare --url={narthex} --reference={reference} --start=-1h file");
+        tool.check(&command(&working), 0, &["1 equal"])?;
+        tool.check(&command(&limited), 1, &["failed: file: D: variable v"])?;
+    }
+    Ok(())
+}
+
+#[test]
+fn rules_below_a_misspelled_key_do_not_pass() -> Result<()> {
+    let tool = Tool::new()?;
+    let ((narthex, _), (reference, _)) = (fake_api("a")?, fake_api("a")?);
+    let compare = format!("compare --url={narthex} --reference={reference} --start=-1h all");
+    let groups = "[{name: g, rules: [{alert: A, expr: up}]}]";
+    fs::create_dir(tool.path("all"))?;
+    fs::write(tool.path("all/good.yml"), format!("groups: {groups}"))?;
+    fs::write(tool.path("all/other.yml"), "kind: Webhook\nwebhooks: [{name: w, rules: [{operations: [GET]}]}]")?;
+    tool.check(&compare, 0, &["1 equal"])?;
+    for (text, cause) in [
+        (format!("groups: {}", groups.replace("rules", "rule")), "field rule not found"),
+        (format!("groups: {}", groups.replace("name", "nam")), "field nam not found"),
+        (format!("kind: PrometheusRule\nspec: {{grups: {groups}}}"), "1 of its rules are outside `groups`"),
+    ] {
+        fs::write(tool.path("all/bad.yml"), text)?;
+        tool.check(&compare, 1, &["unreadable: all/bad.yml", cause])?;
+        tool.check("check rules all", 1, &[cause])?;
+    }
+    Ok(())
+}
+
+#[test]
+fn check_rules_reads_the_output_of_mimirtool() -> Result<()> {
+    let tool = Tool::new()?;
+    for (keys, expr, code, words) in [
+        ("shop", "up", 0, "SUCCESS: 1 rules found"),
+        ("rules shop", "up", 0, "SUCCESS: 2 rules found"),
+        ("shop", "up ==", 1, "could not parse expression"),
+        ("Groups", "up", 1, "field Groups not found"),
+        ("rules", "up", 1, "field rules not found"),
+    ] {
+        let namespace = |key| format!("{key}: [{{name: g, rules: [{{record: {key}, expr: {expr}}}]}}]\n");
+        fs::write(tool.path("file"), String::from_iter(keys.split(' ').map(namespace)))?;
+        tool.check("check rules file", code, &[words])?;
+    }
+    Ok(())
+}
+
+#[test]
+fn special_files_and_dashboards_without_json_are_named() -> Result<()> {
+    let tool = Tool::new()?;
+    let ((narthex, _), (reference, _)) = (fake_api("a")?, fake_api("a")?);
+    fs::create_dir(tool.path("all"))?;
+    let object =
+        |name: &str, spec: Value| json!({"kind": "GrafanaDashboard", "metadata": {"name": name}, "spec": spec});
+    let inline = object("inline", json!({"json": dashboard(json!({}), "up")}));
+    fs::write(tool.path("all/list.json"), json!([inline, object("packed", json!({"gzipJson": "H4"}))]).to_string())?;
+    std::os::unix::fs::symlink("/dev/null", tool.path("all/special.yml"))?;
+    let words = ["skipped: all/list.json: packed", "all/special.yml: not a regular file", "1 equal"];
+    tool.check(&format!("compare --url={narthex} --reference={reference} --start=-1h all"), 1, &words)
 }
 
 /// A dashboard with one query, and the variable `v`.
