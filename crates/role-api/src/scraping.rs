@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster::NodeId;
 use model::TenantId;
 use relabel::Rule;
-use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
+use target_status::{MetadataFilter, NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
 use crate::RpcFuture;
 
@@ -20,8 +20,8 @@ pub trait ScrapingNode: Send + Sync + 'static {
     /// Returns the `relabel_configs` of a scrape pool, or `None` if the scraper does not have the pool.
     fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> RpcFuture<Option<Vec<Rule>>>;
 
-    /// Returns the metadata of one metric family, or of all, for each target.
-    fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>>;
+    /// Returns the metadata that `wanted` selects, grouped by target. A scraper of 0.9 applies only its `family`.
+    fn metadata(&self, tenants: &[TenantId], wanted: MetadataFilter) -> RpcFuture<Vec<TargetMetadata>>;
 
     /// Waits for the next scrape of a target. Returns `None` at once if the scraper does not have the target.
     fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>>;

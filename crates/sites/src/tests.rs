@@ -66,7 +66,7 @@ impl ScrapingNode for Outside {
         pending().boxed()
     }
 
-    fn metadata(&self, _: &[TenantId], _: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
+    fn metadata(&self, _: &[TenantId], _: target_status::MetadataFilter) -> RpcFuture<Vec<TargetMetadata>> {
         pending().boxed()
     }
 

@@ -19,7 +19,7 @@ pub use details::{
 };
 pub use next_scrape::{DroppingRule, NextScrape, NextScrapeRequest, SampleFate, ScrapedLine};
 pub use read::ReadError;
-pub use request::{ScraperRequest, ScraperRequestError, TargetFilter, split_tenants, with_tenants};
+pub use request::{MetadataFilter, ScraperRequest, ScraperRequestError, TargetFilter, split_tenants, with_tenants};
 pub use values::{ActiveTarget, DroppedTarget, TargetHealth, TargetMetadata, TargetsSnapshot};
 
 #[cfg(test)]

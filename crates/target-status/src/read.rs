@@ -93,16 +93,33 @@ pub fn scrape_pools(text: &str) -> Result<Vec<String>, ReadError> {
 
 /// Reads a response to `targets/metadata`.
 pub fn metadata(text: &str) -> Result<Vec<TargetMetadata>, ReadError> {
-    let data = data(text)?;
-    let mut all = Vec::new();
-    for item in data.as_array().ok_or(ReadError::Member("data"))? {
-        let item = object(item, "data")?;
-        let word = text_of(item, "type")?;
-        let metric_type = metric_type(&word).ok_or(ReadError::Member("type"))?;
-        let metadata = Metadata { metric_type, help: text_of(item, "help")?, unit: text_of(item, "unit")? };
-        all.push(TargetMetadata { target: labels(item, "target")?, family: text_of(item, "metric")?, metadata });
+    #[derive(Deserialize)]
+    #[serde(from = "Value")]
+    struct Entry(Result<TargetMetadata, ReadError>);
+
+    impl From<Value> for Entry {
+        fn from(item: Value) -> Entry {
+            Entry(object(&item, "data").and_then(metadata_entry))
+        }
     }
-    Ok(all)
+
+    /// Only one entry at a time is a tree.
+    #[derive(Deserialize)]
+    struct Envelope {
+        status: String,
+        data: Vec<Entry>,
+    }
+
+    match serde_json::from_str(text) {
+        Ok(Envelope { status, data }) if status == "success" => data.into_iter().map(|entry| entry.0).collect(),
+        _ => data(text).and(Err(ReadError::Member("data"))),
+    }
+}
+
+fn metadata_entry(item: &Map<String, Value>) -> Result<TargetMetadata, ReadError> {
+    let metric_type = metric_type(&text_of(item, "type")?).ok_or(ReadError::Member("type"))?;
+    let metadata = Metadata { metric_type, help: text_of(item, "help")?, unit: text_of(item, "unit")? };
+    Ok(TargetMetadata { target: labels(item, "target")?, family: text_of(item, "metric")?, metadata })
 }
 
 fn metric_type(word: &str) -> Option<MetricType> {

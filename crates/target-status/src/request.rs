@@ -16,6 +16,17 @@ pub struct TargetFilter {
     pub dropped: bool,
 }
 
+/// The entries that a request for the metadata of targets returns.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MetadataFilter {
+    /// Only this metric family.
+    pub family: Option<String>,
+    /// Only targets whose labels match this selector.
+    pub match_target: Option<String>,
+    /// No further target once there are this many entries.
+    pub limit: Option<usize>,
+}
+
 /// A request for the state of targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScraperRequest {
@@ -23,8 +34,8 @@ pub enum ScraperRequest {
     Targets(TargetFilter),
     /// `scrape_pools`
     ScrapePools,
-    /// `targets/metadata`, for one family or for all.
-    Metadata(Option<String>),
+    /// `targets/metadata`
+    Metadata(MetadataFilter),
     /// `targets/relabel_steps`, for the rules of a scrape pool. The caller computes the steps.
     RelabelRules(String),
     /// `next_scrape`, with the request as JSON.
@@ -95,8 +106,13 @@ impl ScraperRequest {
             ScraperRequest::Targets(wanted) => {
                 format!("state={}&scrapePool={}", wanted.state(), escape(&wanted.scrape_pool))
             }
-            ScraperRequest::ScrapePools | ScraperRequest::Metadata(None) => String::new(),
-            ScraperRequest::Metadata(Some(family)) => format!("metric={}", escape(family)),
+            ScraperRequest::ScrapePools => String::new(),
+            ScraperRequest::Metadata(MetadataFilter { family, match_target, limit }) => {
+                let limit = limit.map(|limit| limit.to_string());
+                let given = [("metric", family), ("match_target", match_target), ("limit", &limit)].into_iter();
+                Vec::from_iter(given.filter_map(|(name, value)| Some(format!("{name}={}", escape(value.as_ref()?)))))
+                    .join("&")
+            }
             ScraperRequest::RelabelRules(pool) => format!("scrapePool={}&labels=%7B%7D", escape(pool)),
             ScraperRequest::NextScrape(request) => {
                 format!("request={}", escape(&serde_json::json!(request).to_string()))
@@ -109,7 +125,7 @@ impl ScraperRequest {
         let known: &[&str] = match path {
             "targets" => &["state", "scrapePool"],
             "scrape_pools" => &[],
-            "targets/metadata" => &["metric"],
+            "targets/metadata" => &["metric", "match_target", "limit"],
             "targets/relabel_steps" => &["scrapePool", "labels"],
             "next_scrape" => &["request"],
             _ => return Err(ScraperRequestError::Path(path.to_owned())),
@@ -127,7 +143,16 @@ impl ScraperRequest {
         Ok(match path {
             "targets" => ScraperRequest::Targets(TargetFilter::new(get("scrapePool"), &get("state"))),
             "scrape_pools" => ScraperRequest::ScrapePools,
-            "targets/metadata" => ScraperRequest::Metadata(Some(get("metric")).filter(|family| !family.is_empty())),
+            "targets/metadata" => {
+                let given = |name| Some(get(name)).filter(|value| !value.is_empty());
+                let limit =
+                    given("limit").map(|limit| limit.parse()).transpose().map_err(|_| ScraperRequestError::Query)?;
+                ScraperRequest::Metadata(MetadataFilter {
+                    family: given("metric"),
+                    match_target: given("match_target"),
+                    limit,
+                })
+            }
             "next_scrape" => ScraperRequest::NextScrape(
                 serde_json::from_str(&get("request")).map_err(|_| ScraperRequestError::Query)?,
             ),

@@ -68,7 +68,8 @@ pub fn scrape_pools(names: &[String]) -> String {
 
 /// Response to `targets/metadata`. It always contains the name of the family, even if the request named one.
 pub fn metadata(all: &[TargetMetadata]) -> String {
-    let all = all.iter().map(|m| {
+    // One tree for all entries would take ten times the memory of their text.
+    let entries = all.iter().map(|m| {
         json!({
             "target": labels(&m.target),
             "metric": m.family,
@@ -77,7 +78,12 @@ pub fn metadata(all: &[TargetMetadata]) -> String {
             "unit": m.metadata.unit,
         })
     });
-    success(Value::Array(all.collect()))
+    let mut text = String::from(r#"{"data":["#);
+    for (i, entry) in entries.enumerate() {
+        text += if i > 0 { "," } else { "" };
+        text += &entry.to_string();
+    }
+    text + r#"],"status":"success"}"#
 }
 
 /// Response to `targets/relabel_steps` without labels: each step contains its rule.

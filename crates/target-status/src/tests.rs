@@ -159,8 +159,16 @@ fn questions_are_asked_and_understood() {
             "state=active&scrapePool=a%20b%26c%3D%25%C3%A4",
         ),
         (ScraperRequest::ScrapePools, "scrape_pools", ""),
-        (ScraperRequest::Metadata(None), "targets/metadata", ""),
-        (ScraperRequest::Metadata(Some("m".to_owned())), "targets/metadata", "metric=m"),
+        (ScraperRequest::Metadata(MetadataFilter::default()), "targets/metadata", ""),
+        (
+            ScraperRequest::Metadata(MetadataFilter {
+                family: Some("m".to_owned()),
+                match_target: Some("{}".to_owned()),
+                limit: Some(0),
+            }),
+            "targets/metadata",
+            "metric=m&match_target=%7B%7D&limit=0",
+        ),
         (ScraperRequest::RelabelRules("p".to_owned()), "targets/relabel_steps", "scrapePool=p&labels=%7B%7D"),
     ] {
         assert_eq!((request.path(), request.query().as_str()), (path, query));
@@ -168,7 +176,7 @@ fn questions_are_asked_and_understood() {
     }
     for (path, query, expected) in [
         ("query", "", "a scraper knows nothing of \"query\""),
-        ("targets/metadata", "match_target=%7B%7D", "a scraper does not act on the parameter \"match_target\""),
+        ("targets/metadata", "limit_per_metric=1", "a scraper does not act on the parameter \"limit_per_metric\""),
         ("targets/relabel_steps", "labels=%7B%7D", "no scrapePool parameter provided"),
         (
             "targets/relabel_steps",

@@ -17,8 +17,8 @@ pub use rules_api::ClusterRulesApi;
 pub use scrapers::ClusterScrapers;
 pub use sources::{
     ActiveTarget, AdminError, Administration, AlertmanagerUrls, BuildInfo, DroppedTarget, ExemplarSource, Lifecycle,
-    MetadataSource, NextScrape, NextScrapeRequest, Notification, ProcessSource, PublicSettings, Ranking, Readiness,
-    RuleSource, RulerStatus, RuntimeInfo, SnapshotHead, StatusSource, TargetFilter, TargetHealth, TargetMetadata,
-    TargetSource, TargetsSnapshot, TsdbStatus, WalReplay, WithWarnings,
+    MetadataFilter, MetadataSource, NextScrape, NextScrapeRequest, Notification, ProcessSource, PublicSettings,
+    Ranking, Readiness, RuleSource, RulerStatus, RuntimeInfo, SnapshotHead, StatusSource, TargetFilter, TargetHealth,
+    TargetMetadata, TargetSource, TargetsSnapshot, TsdbStatus, WalReplay, WithWarnings,
 };
 pub use usage_keeper::UsageKeeper;

@@ -8,7 +8,7 @@ use futures::{FutureExt, StreamExt, stream};
 use model::TenantId;
 use relabel::Rule;
 use role_api::{RpcFuture, ScrapingNode, ScrapingNodes};
-use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
+use target_status::{MetadataFilter, NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
 use crate::{TargetSource, WithWarnings};
 
@@ -130,12 +130,12 @@ impl TargetSource for ClusterScrapers {
     fn metadata(
         &self,
         tenants: &[TenantId],
-        family: Option<String>,
+        wanted: MetadataFilter,
     ) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
         let tenants = tenants.to_vec();
         async move {
             let replies =
-                self.query_all(|scraper, (of, family)| scraper.metadata(&of, family), (tenants, family)).await;
+                self.query_all(|scraper, (of, wanted)| scraper.metadata(&of, wanted), (tenants, wanted)).await;
             WithWarnings {
                 value: replies.value.into_iter().flat_map(|(_, all)| all).collect(),
                 warnings: replies.warnings,

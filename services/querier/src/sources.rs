@@ -12,8 +12,8 @@ use role_api::HeadCardinality;
 pub use role_api::{AlertmanagerUrls, RulerStatus};
 use storage::SelectError;
 pub use target_status::{
-    ActiveTarget, DroppedTarget, NextScrape, NextScrapeRequest, TargetFilter, TargetHealth, TargetMetadata,
-    TargetsSnapshot,
+    ActiveTarget, DroppedTarget, MetadataFilter, NextScrape, NextScrapeRequest, TargetFilter, TargetHealth,
+    TargetMetadata, TargetsSnapshot,
 };
 
 /// A result, with a warning for each missing part.
@@ -42,11 +42,11 @@ pub trait TargetSource: Send + Sync + 'static {
         tenants: &[TenantId],
         scrape_pool: String,
     ) -> BoxFuture<'_, WithWarnings<Option<Vec<Rule>>>>;
-    /// Metadata of metric families from active targets, grouped by target. With `family`, only of this one.
+    /// Metadata of metric families from active targets, grouped by target. It can have more targets than `wanted` selects.
     fn metadata(
         &self,
         tenants: &[TenantId],
-        family: Option<String>,
+        wanted: MetadataFilter,
     ) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>>;
     /// Waits for the next scrape of a target, without a timeout. `None` if no scraper that responded has the target.
     fn next_scrape(

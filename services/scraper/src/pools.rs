@@ -2,19 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::FutureExt;
 use model::TenantId;
 use parking_lot::Mutex;
 use relabel::Rule;
 use role_api::{RpcError, RpcFuture, ScrapingNode};
-use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
+use target_status::{MetadataFilter, NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
 use crate::Scraper;
 use crate::next_scrape;
 use crate::pool::ScrapePool;
 use crate::scrape_loop::ScrapeLoop;
 use crate::snapshot::PoolSnapshot;
+
+/// Memory for the selector of a request, which no budget counts.
+const SELECTOR_BYTES_MAX: usize = 1 << 20;
 
 /// Pools by job. The lock is never held across an await.
 #[derive(Clone, Default)]
@@ -51,13 +55,27 @@ impl Pools {
         next_scrape::choose(pool.scrape_loops(), request).filter(|_| pool.is_of(tenants))
     }
 
-    pub(crate) fn metadata(&self, tenants: &[TenantId]) -> Vec<TargetMetadata> {
+    /// A selector that needs more than [`SELECTOR_BYTES_MAX`] is left to the querier, and so is the limit.
+    pub(crate) fn metadata(&self, tenants: &[TenantId], wanted: &MetadataFilter) -> Vec<TargetMetadata> {
+        let used = AtomicUsize::new(0);
+        let reserve = |bytes| used.fetch_add(bytes, Ordering::Relaxed) + bytes <= SELECTOR_BYTES_MAX;
+        let (matchers, limit) = match promql::parse_selectors_within(&wanted.match_target, &reserve) {
+            Ok(sets) => (sets.concat(), wanted.limit),
+            Err(_) => (Vec::new(), None),
+        };
         let mut out = Vec::new();
-        for loops in self.read(tenants, |pool| Vec::from_iter(pool.scrape_loops().cloned())) {
-            for scrape_loop in loops {
+        for scrape_loop in self.read(tenants, |pool| Vec::from_iter(pool.scrape_loops().cloned())).into_iter().flatten()
+        {
+            let target = &scrape_loop.target.labels;
+            if limit.is_some_and(|limit| out.len() >= limit) {
+                break;
+            }
+            if matchers.iter().all(|matcher| matcher.matches_labels(target)) {
                 let memory = scrape_loop.memory.lock();
-                out.extend(memory.families.list(&memory.cache).into_iter().map(|(family, metadata)| TargetMetadata {
-                    target: scrape_loop.target.labels.clone(),
+                let families = memory.families.list(&memory.cache).into_iter();
+                let selected = families.filter(|(family, _)| wanted.family.as_ref().is_none_or(|name| name == family));
+                out.extend(selected.map(|(family, metadata)| TargetMetadata {
+                    target: target.clone(),
                     family,
                     metadata,
                 }));
@@ -108,12 +126,8 @@ impl ScrapingNode for Scraper {
         self.read(tenants, move |pools, tenants| pools.relabel_rules(tenants, &scrape_pool))
     }
 
-    fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
-        self.read(tenants, move |pools, tenants| {
-            let mut all = pools.metadata(tenants);
-            all.retain(|m| family.as_ref().is_none_or(|f| *f == m.family));
-            all
-        })
+    fn metadata(&self, tenants: &[TenantId], wanted: MetadataFilter) -> RpcFuture<Vec<TargetMetadata>> {
+        self.read(tenants, move |pools, tenants| pools.metadata(tenants, &wanted))
     }
 
     fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {

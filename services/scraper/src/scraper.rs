@@ -12,7 +12,7 @@ use limits::MemoryPurpose;
 use model::{DurationMs, TenantId};
 use parking_lot::Mutex;
 use process::{Process, task};
-use target_status::{TargetFilter, TargetMetadata, TargetsSnapshot};
+use target_status::{MetadataFilter, TargetFilter, TargetMetadata, TargetsSnapshot};
 use tenants::{Tenants, TenantsFile};
 use tokio::sync::{OwnedMutexGuard, Semaphore, watch};
 use tokio::task::JoinHandle;
@@ -382,8 +382,8 @@ impl Scraper {
         self.pools.relabel_rules(tenants, job)
     }
 
-    pub fn metadata(&self, tenants: &[TenantId]) -> Vec<TargetMetadata> {
-        self.pools.metadata(tenants)
+    pub fn metadata(&self, tenants: &[TenantId], wanted: &MetadataFilter) -> Vec<TargetMetadata> {
+        self.pools.metadata(tenants, wanted)
     }
 
     /// The change for a job of the new configuration; `None` if the job has not changed.

@@ -9,8 +9,8 @@ use proto::v1::scraper_client::ScraperClient;
 use relabel::Rule;
 use role_api::{RpcError, RpcFuture, ScrapingNode};
 use target_status::{
-    NextScrape, NextScrapeRequest, ReadError, ScraperRequest, TargetFilter, TargetMetadata, TargetsSnapshot, read,
-    with_tenants,
+    MetadataFilter, NextScrape, NextScrapeRequest, ReadError, ScraperRequest, TargetFilter, TargetMetadata,
+    TargetsSnapshot, read, with_tenants,
 };
 
 use super::NodeLink;
@@ -65,8 +65,21 @@ impl ScrapingNode for RemoteScraper {
         })
     }
 
-    fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
-        self.send_request(tenants, ScraperRequest::Metadata(family), read::metadata)
+    fn metadata(&self, tenants: &[TenantId], wanted: MetadataFilter) -> RpcFuture<Vec<TargetMetadata>> {
+        let of_0_9 = MetadataFilter { family: wanted.family.clone(), ..MetadataFilter::default() };
+        let unfiltered = self.send_request(tenants, ScraperRequest::Metadata(of_0_9), read::metadata);
+        let filtered =
+            self.send_request(tenants, ScraperRequest::Metadata(wanted), |text| match read::metadata(text) {
+                // A scraper of 0.9 rejects the other parameters.
+                Err(ReadError::Rejected(_)) => Ok(None),
+                read => read.map(Some),
+            });
+        Box::pin(async move {
+            match filtered.await? {
+                Some(found) => Ok(found),
+                None => unfiltered.await,
+            }
+        })
     }
 
     fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {

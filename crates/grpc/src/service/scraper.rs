@@ -52,8 +52,8 @@ async fn respond(scraper: Arc<dyn ScrapingNode>, path: String, query: String) ->
             write_json(scraper.targets(&tenants, wanted).await?, response::targets).await
         }
         Ok(ScraperRequest::ScrapePools) => Ok(response::scrape_pools(&scraper.scrape_pools(&tenants).await?)),
-        Ok(ScraperRequest::Metadata(family)) => {
-            write_json(scraper.metadata(&tenants, family).await?, |all| response::metadata(all)).await
+        Ok(ScraperRequest::Metadata(wanted)) => {
+            write_json(scraper.metadata(&tenants, wanted).await?, |all| response::metadata(all)).await
         }
         Ok(ScraperRequest::RelabelRules(pool)) => Ok(match scraper.relabel_rules(&tenants, pool.clone()).await? {
             Some(rules) => response::relabel_rules(&rules),
@@ -76,7 +76,7 @@ mod tests {
     use model::TenantId;
     use relabel::Rule;
     use role_api::RpcFuture;
-    use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
+    use target_status::{MetadataFilter, NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
     use super::*;
 
@@ -100,7 +100,7 @@ mod tests {
             ready((scrape_pool == "p").then(Vec::new))
         }
 
-        fn metadata(&self, _: &[TenantId], _: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
+        fn metadata(&self, _: &[TenantId], _: MetadataFilter) -> RpcFuture<Vec<TargetMetadata>> {
             ready(Vec::new())
         }
 

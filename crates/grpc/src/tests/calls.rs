@@ -215,8 +215,9 @@ async fn remote_stores_and_scrapers_answer_like_local_ones() {
     assert!(scraper.relabel_rules(tenants, "a".into()).await.unwrap().is_some());
     assert!(scraper.relabel_rules(tenants, "c".into()).await.unwrap().is_none());
     let near: &dyn ScrapingNode = &*fake;
-    assert_eq!(scraper.metadata(tenants, None).await, near.metadata(tenants, None).await);
-    assert_eq!(fake.requests.lock().last().unwrap(), "metadata of targets None");
+    let wanted = target_status::MetadataFilter { family: None, match_target: Some("{a='b'}".into()), limit: Some(3) };
+    assert_eq!(near.metadata(tenants, wanted.clone()).await, scraper.metadata(tenants, wanted.clone()).await);
+    assert_eq!(*fake.requests.lock().last().unwrap(), format!("metadata of targets {wanted:?}"));
     let request = target_status::NextScrapeRequest { labels: [("a".into(), "b".into())].into(), ..Default::default() };
     assert_eq!(scraper.next_scrape(tenants, request.clone()).await.unwrap().unwrap().labels, request.labels);
 }

@@ -456,10 +456,10 @@ impl ScrapingNode for Fake {
         self.respond(format!("relabel rules {scrape_pool}"), rules)
     }
 
-    fn metadata(&self, _: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
+    fn metadata(&self, _: &[TenantId], wanted: target_status::MetadataFilter) -> RpcFuture<Vec<TargetMetadata>> {
         let all =
             metadata().into_iter().map(|(family, metadata)| TargetMetadata { target: labels("m"), family, metadata });
-        self.respond(format!("metadata of targets {family:?}"), all.collect())
+        self.respond(format!("metadata of targets {wanted:?}"), all.collect())
     }
 
     fn next_scrape(&self, _: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {

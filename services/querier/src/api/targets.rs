@@ -14,11 +14,11 @@ use super::Api;
 use super::dropped_filter::{DroppedFilter, searchable_text};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
-use super::params;
 use super::response::{ApiResponse, ApiResult};
+use super::{held, params};
 use crate::{
-    ActiveTarget, DroppedTarget, NextScrapeRequest, TargetFilter, TargetMetadata, TargetSource, TargetsSnapshot,
-    WithWarnings,
+    ActiveTarget, DroppedTarget, MetadataFilter, NextScrapeRequest, TargetFilter, TargetMetadata, TargetSource,
+    TargetsSnapshot, WithWarnings,
 };
 
 /// Limit of the texts that select targets and lines. Each is compared with all of them.
@@ -283,16 +283,21 @@ pub(crate) async fn target_metadata(api: &Api, form: &Form) -> ApiResult {
             sets.await?.map_err(|e| ApiError::parameter("match_target", e))?.into_iter().flatten().collect()
         }
     };
-    let family = text(form.get("metric"));
-    let named = (!family.is_empty()).then_some(family.as_str());
-    let WithWarnings { value: mut found, warnings } =
-        source(api)?.metadata(form.caller.tenants(), named.map(str::to_owned)).await;
+    let given = |name| Some(text(form.get(name))).filter(|value| !value.is_empty());
+    let limit = limit.and_then(|limit| usize::try_from(limit).ok());
+    let wanted = MetadataFilter { family: given("metric"), match_target: given("match_target"), limit };
+    let names_family = wanted.family.is_none();
+    let WithWarnings { value: mut found, warnings } = source(api)?.metadata(form.caller.tenants(), wanted).await;
     found.retain(|m| matchers.iter().all(|matcher| matcher.matches_labels(&m.target)));
-    if let Some(limit) = limit.and_then(|l| usize::try_from(l).ok()) {
+    if let Some(limit) = limit {
         found.truncate(up_to_target_end(&found, limit));
     }
-    let put = |out: &mut Vec<u8>, m: &TargetMetadata| put_target_metadata(out, m, named.is_none());
-    Ok(ApiResponse::with_warnings(warnings, |out| put_list(out, b"[]", &found, put)))
+    let bytes = |m: &TargetMetadata| {
+        held::labels_bytes(&m.target) + held::text_bytes(&m.family) + held::text_bytes(&m.metadata.help)
+    };
+    let bytes = found.iter().map(bytes).sum::<u64>() as usize;
+    let put = move |out: &mut Vec<u8>| put_list(out, b"[]", &found, |out, m| put_target_metadata(out, m, names_family));
+    held::estimated(api, &form.caller, bytes, warnings, put).await
 }
 
 /// As in Prometheus, the limit applies to whole targets: the metadata of the last one is complete.

@@ -35,8 +35,8 @@ impl ScrapingNode for Fake {
         self.respond(|snapshot| snapshot.dropped_counts.contains_key(&scrape_pool).then(Vec::new))
     }
 
-    fn metadata(&self, _: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
-        self.respond(|_| vec![TargetMetadata { family: family.unwrap_or("f".to_owned()), ..Default::default() }])
+    fn metadata(&self, _: &[TenantId], wanted: MetadataFilter) -> RpcFuture<Vec<TargetMetadata>> {
+        self.respond(|_| vec![TargetMetadata { family: wanted.family.unwrap_or("f".to_owned()), ..Default::default() }])
     }
 
     fn next_scrape(&self, _: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
@@ -91,7 +91,13 @@ async fn targets_of_all_scrapers_are_shown_with_the_scraper() {
         ("o 2 p 4 z 3".to_owned(), 3, 0)
     );
     assert_eq!(all.scrape_pools(&[]).await, WithWarnings::from(["o", "p", "z"].map(str::to_owned).to_vec()));
-    let families: Vec<_> = all.metadata(&[], Some("m".to_owned())).await.value.into_iter().map(|m| m.family).collect();
+    let families: Vec<_> = all
+        .metadata(&[], MetadataFilter { family: Some("m".to_owned()), ..Default::default() })
+        .await
+        .value
+        .into_iter()
+        .map(|m| m.family)
+        .collect();
     assert_eq!(families, ["m", "m", "m"]);
     assert!(all.relabel_rules(&[], "o".to_owned()).await.value.is_some());
     let unknown = all.relabel_rules(&[], "nope".to_owned()).await;

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use futures::future::BoxFuture;
 use model::{Labels, Metadata, TenantId};
 use querier::{
-    BuildInfo, Lifecycle, MetadataSource, NextScrape, NextScrapeRequest, Notification, ProcessSource, Readiness,
-    RuleSource, RulerStatus, RuntimeInfo, StatusSource, TargetFilter, TargetMetadata, TargetSource, TargetsSnapshot,
-    WalReplay, WithWarnings,
+    BuildInfo, Lifecycle, MetadataFilter, MetadataSource, NextScrape, NextScrapeRequest, Notification, ProcessSource,
+    Readiness, RuleSource, RulerStatus, RuntimeInfo, StatusSource, TargetFilter, TargetMetadata, TargetSource,
+    TargetsSnapshot, WalReplay, WithWarnings,
 };
 use relabel::Rule;
 use role_api::HeadCardinality;
@@ -58,8 +58,8 @@ impl TargetSource for FakeProcess {
         self.with_warnings(self.targets.dropped_counts.contains_key(&scrape_pool).then(|| self.relabel_rules.clone()))
     }
 
-    fn metadata(&self, _: &[TenantId], family: Option<String>) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
-        self.with_warnings(self.metadata_of(family.as_deref()))
+    fn metadata(&self, _: &[TenantId], wanted: MetadataFilter) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
+        self.with_warnings(self.metadata_of(wanted.family.as_deref()))
     }
 
     fn next_scrape(&self, _: &[TenantId], _: NextScrapeRequest) -> BoxFuture<'_, WithWarnings<Option<NextScrape>>> {

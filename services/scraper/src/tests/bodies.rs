@@ -286,10 +286,20 @@ async fn openmetrics_bodies_have_exemplars_and_metadata() {
     let (labels, _, value, exemplar) = &held.exemplars[0];
     assert_eq!((labels.metric_name(), *value, exemplar.get("trace_id")), (Some("a_total"), 0.5, Some("x")));
     drop(held);
-    let metadata = fixture.scraper.metadata(&[model::TenantId::anonymous()]);
+    let metadata = fixture.scraper.metadata(&[model::TenantId::anonymous()], &Default::default());
     assert_eq!(metadata.len(), 1);
     assert_eq!((metadata[0].family.as_str(), metadata[0].metadata.help.as_str()), ("a", "Help."));
-    assert!(fixture.scraper.metadata(&[]).is_empty());
+    assert!(fixture.scraper.metadata(&[], &Default::default()).is_empty());
+    for (family, selector, limit, expected) in [
+        ("a", "{job=~'.+'}", 1, 1),
+        ("b", "{job=~'.+'}", 1, 0),
+        ("a", "{job='other'}", 1, 0),
+        ("a", "{job=~'.+'}", 0, 0),
+    ] {
+        let (family, match_target) = (Some(family.to_owned()), Some(selector.to_owned()));
+        let wanted = target_status::MetadataFilter { family, match_target, limit: Some(limit) };
+        assert_eq!(fixture.scraper.metadata(&[model::TenantId::anonymous()], &wanted).len(), expected, "{wanted:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

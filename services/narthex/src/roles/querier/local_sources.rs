@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use ingester::Ingester;
 use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange};
 use querier::{
-    ExemplarSource, MetadataSource, NextScrape, NextScrapeRequest, RuleSource, RulerStatus, TargetFilter,
-    TargetMetadata, TargetSource, TargetsSnapshot, WithWarnings,
+    ExemplarSource, MetadataFilter, MetadataSource, NextScrape, NextScrapeRequest, RuleSource, RulerStatus,
+    TargetFilter, TargetMetadata, TargetSource, TargetsSnapshot, WithWarnings,
 };
 use rule_runner::Manager;
 use scraper::Scraper;
@@ -35,12 +35,11 @@ impl MetadataSource for LocalSources {
                 families.entry(name).or_default().push(metadata);
             }
         }
-        for m in self.scraper.metadata(std::slice::from_ref(tenant)) {
-            if wanted(&m.family) {
-                let known = families.entry(m.family).or_default();
-                if !known.contains(&m.metadata) {
-                    known.push(m.metadata);
-                }
+        let of_targets = MetadataFilter { family: family.map(str::to_owned), ..MetadataFilter::default() };
+        for m in self.scraper.metadata(std::slice::from_ref(tenant), &of_targets) {
+            let known = families.entry(m.family).or_default();
+            if !known.contains(&m.metadata) {
+                known.push(m.metadata);
             }
         }
         futures::future::ready(families).boxed()
@@ -79,11 +78,9 @@ impl TargetSource for LocalSources {
     fn metadata(
         &self,
         tenants: &[TenantId],
-        family: Option<String>,
+        wanted: MetadataFilter,
     ) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
-        let mut all = self.scraper.metadata(tenants);
-        all.retain(|m| family.as_ref().is_none_or(|f| *f == m.family));
-        futures::future::ready(all.into()).boxed()
+        futures::future::ready(self.scraper.metadata(tenants, &wanted).into()).boxed()
     }
 
     fn next_scrape(
