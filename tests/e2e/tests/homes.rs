@@ -193,7 +193,7 @@ fn another_group_without_a_quorum_fails_no_write_query_or_rule() -> Result<()> {
         check(&cluster, "a", "avg(m)", value)?;
         wait::until_ok("the alert follows", PATIENCE, || check(&cluster, "a", "count(ALERTS) or vector(0)", value))?;
     }
-    wait::until_ok("scrapes go on", PATIENCE, || check(&cluster, "a", "count_over_time(up[3s])", 3.0))?;
+    wait::until_ok("scrapes go on", PATIENCE, || check(&cluster, "a", "count_over_time(up[3s] offset 2s)", 3.0))?;
     let too_old = push(&cluster, "a", now_ms() - 9 * HOUR_MS, 1.0).err().context("an old sample is stored")?;
     ensure!(format!("{too_old:#}").contains("status 400"), "{too_old:#}");
     for path in ["/api/v1/labels?start=2100-01-01T00:00:00Z", "/api/v1/status/tsdb"] {
