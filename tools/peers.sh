@@ -15,7 +15,7 @@ set -u -o pipefail
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/narthex-peers
 # Part of every stamp: raise it when what a peer's folder holds changes, and each is fetched anew.
 recipe=2
-all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime haproxy parquet-readers helm garage"
+all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime haproxy nginx parquet-readers helm garage"
 
 # What a peer is: "deb PACKAGE", "pip REQUIREMENT…" or "conda PACKAGE…". Versions are fixed so that a run next year compares the same.
 source_of() {
@@ -23,7 +23,7 @@ source_of() {
     prometheus) echo deb prometheus ;;
     victoria-metrics) echo deb victoria-metrics ;;
     libfaketime) echo deb libfaketime ;;
-    haproxy) echo deb haproxy ;;
+    haproxy | nginx) echo deb "$1" ;;
     alertmanager | node-exporter | pushgateway | blackbox-exporter) echo deb "prometheus-$1" ;;
     fastapi) echo pip prometheus-fastapi-instrumentator==7.1.0 fastapi==0.115.14 uvicorn==0.35.0 ;;
     opentelemetry) echo pip opentelemetry-sdk==1.38.0 opentelemetry-exporter-otlp-proto-http==1.38.0 ;;
@@ -50,6 +50,7 @@ variables_of() {
     helm) echo HELM=bin/helm KUBECTL=bin/kubectl ;;
     garage) echo GARAGE=bin/garage ;;
     moto) echo MOTO_SERVER=bin/moto_server ;;
+    nginx) echo NGINX=usr/sbin/nginx ;;
     haproxy) echo HAPROXY=usr/sbin/haproxy ;;
     libfaketime) echo "LIBFAKETIME=usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1" ;;
   esac

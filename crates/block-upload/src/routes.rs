@@ -131,6 +131,9 @@ fn parsed_bytes(json: &[u8]) -> usize {
     json.iter().map(of_byte).sum()
 }
 
+/// A file can have gigabytes, and its link can be slow.
+const FILE_TIMEOUT: std::time::Duration = std::time::Duration::from_hours(24);
+
 async fn files(
     State(uploads): Shared,
     caller: Caller,
@@ -141,7 +144,7 @@ async fn files(
     let received = async {
         let (tenant, ulid) = target(&caller, &block)?;
         let (head, body) = request.into_parts();
-        let body = move |bytes| BodyReader::new(&head.extensions, body, bytes);
+        let body = move |bytes| BodyReader::new(&head.extensions, body, bytes).within(FILE_TIMEOUT);
         uploads.receive(tenant, ulid, &query.path, body).await.map(|()| Value::Null)
     };
     let received = received.await;

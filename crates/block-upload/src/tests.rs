@@ -1,9 +1,11 @@
 //! Uploads over HTTP into a bucket in a folder, with the client of `narthex tool`.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use axum::extract::Request;
 use block::{Block, BlockMeta, Format, LocalBlock, ThanosFile, ThanosMeta};
@@ -70,6 +72,9 @@ impl Harness {
             let router = uploads.router().layer(axum::middleware::map_request(async |mut request: Request| {
                 let caller = Caller::for_tests(&[request.headers()[TENANT_HEADER].to_str().unwrap()], false);
                 request.extensions_mut().insert(caller);
+                if request.headers().contains_key("x-short-timeout") {
+                    request.extensions_mut().insert(server::ReadTimeout::new(Duration::from_secs(3)));
+                }
                 request
             }));
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -424,4 +429,20 @@ fn the_parts_of_a_block_have_each_series_once_and_are_recognised_as_its_upload()
         assert_eq!(part.stats.num_samples, 2 * part.stats.num_series);
     }
     assert_eq!((found.len(), rig.entries("uploads")), (40, 0));
+}
+
+#[test]
+fn a_file_may_take_longer_than_the_read_timeout() {
+    let harness = Harness::new();
+    let meta = harness.block(1, 3, NOW - HOUR);
+    assert_eq!(harness.start("a", &meta), 200);
+    let index = fs::read(harness.path(&meta).join("index")).unwrap();
+    let mut stream = std::net::TcpStream::connect(&harness.url).unwrap();
+    let headers = format!("Host: h\r\n{TENANT_HEADER}: a\r\nX-Short-Timeout: 1\r\nContent-Length: {}", index.len());
+    write!(stream, "POST /api/v1/upload/block/{}/files?path=index HTTP/1.1\r\n{headers}\r\n\r\n", meta.ulid).unwrap();
+    for piece in index.chunks(index.len() / 20) {
+        std::thread::sleep(Duration::from_millis(200));
+        stream.write_all(piece).unwrap();
+    }
+    assert_eq!(BufReader::new(stream).lines().next().unwrap().unwrap(), "HTTP/1.1 200 OK");
 }

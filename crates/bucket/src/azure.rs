@@ -22,7 +22,7 @@ pub(crate) fn stores(
     check_url(&azure.url)?;
     let credentials = credentials(&azure.access, variable)?;
     let settings = BucketClientSettings {
-        kind: "an Azure container",
+        variable,
         url: &azure.url,
         prefix,
         http: &azure.http,
@@ -37,7 +37,6 @@ pub(crate) fn stores(
             .with_endpoint(azure.url.clone())
             .with_credentials(credentials.clone())
             .with_http_connector(requests)
-            .with_client_options(settings.options()?)
             .with_retry(retry);
         Ok(builder.build()?)
     })

@@ -5,29 +5,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::object_store::StoreHttp;
-use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
+use config::url::Url;
+use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 
 use crate::http::{BucketRequests, Region};
 use crate::prefix::{ChosenPrefix, below};
+use crate::transport::Transport;
 
 /// Retries of a request if the file sets none.
 const RETRIES: usize = 5;
 /// Limit for the number of retries in the file.
 const RETRIES_MAX: u64 = 20;
 /// No retry starts later than this after the first attempt. After that, the operation fails, and its caller decides
-/// when to run it again.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// when to run it again. One part of an upload can take minutes, and S3 accepts a signature for 15 of them.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 /// The retry timeout for queries. It is shorter, because a user is waiting.
 const READ_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait between two attempts.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// A read that receives nothing for this long is sent again. Amazon recommends two seconds.
 pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(2);
-/// A query waits this many times [`STALLED_AFTER`] for a store that sends nothing.
+/// A query waits this many times [`STALLED_AFTER`] for a store that sends nothing. Other requests wait at least as long.
 const STALLED_TIMES_MAX: u32 = 15;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Minimum timeout of a request.
-const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 /// Size of a part of an upload: at least the minimum of S3 and Google, at most what we hold in memory.
 const PART_BYTES: std::ops::RangeInclusive<u64> = 5 << 20..=64 << 20;
 /// Size of a part if the configuration has no default. Google allows 10,000 parts, and an index has up to 64 GiB.
@@ -45,6 +44,12 @@ pub enum ClientError {
     /// The configuration uses a feature that this version lacks.
     #[error("{key} of {kind} is not supported by this version")]
     Unsupported { key: &'static str, kind: &'static str },
+    #[error("http_config.tls_config: {0}")]
+    Tls(String),
+    #[error("http_config.tls_config needs both cert_file and key_file, or neither")]
+    HalfKeyPair,
+    #[error("HTTP_PROXY or HTTPS_PROXY")]
+    Proxy(#[from] httpclient::UnsupportedOption),
     #[error(transparent)]
     Login(#[from] cloud_login::Error),
     #[error("{0:?} is not an http or https URL")]
@@ -64,8 +69,8 @@ pub(crate) struct BucketClients {
 }
 
 pub(crate) struct BucketClientSettings<'a> {
-    /// Names the store in errors, such as `an S3 bucket`.
-    pub(crate) kind: &'static str,
+    /// Reads an environment variable.
+    pub(crate) variable: &'a dyn Fn(&str) -> Option<String>,
     /// The URL of the server.
     pub(crate) url: &'a str,
     pub(crate) prefix: &'a str,
@@ -91,6 +96,7 @@ impl BucketClientSettings<'_> {
             let authority = authority.to_owned();
             let region = region.clone();
             let requests = BucketRequests {
+                transport: Transport::new(self.http, self.variable)?,
                 authority,
                 stalled_after,
                 timeout_after,
@@ -102,44 +108,13 @@ impl BucketClientSettings<'_> {
             let client = client(requests, RetryConfig { backoff, max_retries, retry_timeout })?;
             Ok(below(Arc::new(client), prefix, &chosen))
         };
+        let timeout = stalled_after * STALLED_TIMES_MAX;
         let part_bytes = self.part_bytes.clamp(*PART_BYTES.start(), *PART_BYTES.end());
         Ok(BucketClients {
-            store: create(RETRY_TIMEOUT, self.request_timeout())?,
-            reads: create(READ_RETRY_TIMEOUT, stalled_after * STALLED_TIMES_MAX)?,
+            store: create(RETRY_TIMEOUT, self.http.response_header_timeout.to_std().max(timeout))?,
+            reads: create(READ_RETRY_TIMEOUT, timeout)?,
             part_bytes: usize::try_from(part_bytes).expect("64 MiB fit"),
         })
-    }
-
-    pub(crate) fn options(&self) -> Result<ClientOptions, ClientError> {
-        let http = self.http;
-        for (is_set, key) in [
-            (!http.cert_file.is_empty() || !http.key_file.is_empty(), "http_config.tls_config.cert_file"),
-            (!http.server_name.is_empty(), "http_config.tls_config.server_name"),
-        ] {
-            if is_set {
-                return Err(ClientError::Unsupported { key, kind: self.kind });
-            }
-        }
-        let mut options = ClientOptions::new()
-            .with_allow_http(self.url.starts_with("http://"))
-            .with_connect_timeout(CONNECT_TIMEOUT)
-            .with_timeout(self.request_timeout())
-            .with_pool_idle_timeout(http.idle_timeout.to_std())
-            .with_pool_max_idle_per_host(usize::try_from(http.idle_per_host_max).unwrap_or(usize::MAX))
-            .with_allow_invalid_certificates(http.insecure_skip_verify);
-        if !http.ca_file.is_empty() {
-            for certificate in Certificate::from_pem_bundle(&read(&http.ca_file)?)? {
-                options = options.with_root_certificate(certificate);
-            }
-            options = options.with_no_system_certificates(true);
-        }
-        Ok(options)
-    }
-
-    /// Timeout of a whole request with its body, at least [`REQUEST_TIMEOUT_MIN`] even if the file sets a shorter one
-    /// for headers.
-    fn request_timeout(&self) -> Duration {
-        self.http.response_header_timeout.to_std().max(REQUEST_TIMEOUT_MIN)
     }
 }
 
@@ -149,7 +124,10 @@ pub(crate) fn read(file: &str) -> Result<Vec<u8>, ClientError> {
 
 /// Checks the URL of a server, because the library panics at the first request to an invalid one.
 pub(crate) fn check_url(url: &str) -> Result<(), ClientError> {
-    let is_http = |parsed: reqwest::Url| matches!(parsed.scheme(), "http" | "https") && parsed.has_host();
-    let is_valid = reqwest::Url::parse(url).is_ok_and(is_http) && url.bytes().all(|byte| byte.is_ascii_graphic());
+    let is_http = |parsed: Url| {
+        let has_valid_port = parsed.port().is_none_or(|port| port.parse::<u16>().is_ok());
+        matches!(parsed.scheme(), "http" | "https") && !parsed.hostname().is_empty() && has_valid_port
+    };
+    let is_valid = Url::parse(url).is_ok_and(is_http) && url.bytes().all(|byte| byte.is_ascii_graphic());
     if is_valid { Ok(()) } else { Err(ClientError::Url(url.to_owned())) }
 }

@@ -28,7 +28,7 @@ pub(crate) fn stores(
     let url = emulator.map_or_else(|| URL.to_owned(), with_scheme);
     check_url(&url)?;
     let settings = BucketClientSettings {
-        kind: "a GCS bucket",
+        variable,
         url: url.trim_end_matches('/'),
         prefix,
         http: &gcs.http,
@@ -44,7 +44,6 @@ pub(crate) fn stores(
             // As for S3: objects are deleted one by one, and not every emulator has the JSON API for batches.
             .with_disable_bulk_delete(true)
             .with_http_connector(requests)
-            .with_client_options(settings.options()?)
             .with_retry(retry);
         Ok(builder.build()?)
     })

@@ -1,7 +1,6 @@
 //! HTTP requests to object stores, with features that the client library lacks: a slow read is hedged, the server's
 //! response corrects the region of the bucket, listings are repaired, and a rejected condition is not retried.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -10,21 +9,21 @@ use base64::prelude::BASE64_STANDARD;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use http_body_util::BodyExt;
+use httpclient::header::CONTENT_LENGTH;
+use httpclient::{HeaderValue, Method, Progress, StatusCode};
 use md5::{Digest, Md5};
 use object_store::ClientOptions;
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
-    ReqwestConnector,
 };
 use parking_lot::{Mutex, RwLock};
-use reqwest::header::HeaderValue;
-use reqwest::{Method, StatusCode};
 use tokio::time::Instant;
 use tracing::info;
 
 use crate::hedging::Hedging;
 use crate::listing::{self, ListingRequest};
+use crate::transport::{Transport, receive};
 
 /// Maximum number of concurrent attempts of a read.
 const TRIES_MAX: u32 = 3;
@@ -34,11 +33,13 @@ const ANNOUNCED_BYTES_MAX: usize = 64 << 20;
 /// Settings of the requests to a bucket. Clones share the region that they learn.
 #[derive(Clone, Debug)]
 pub(crate) struct BucketRequests {
-    /// Host and port of the bucket. Requests to other hosts are passed through.
+    pub(crate) transport: Transport,
+    /// Host and port of the bucket.
     pub(crate) authority: String,
     /// If no byte of a response arrives for this long, another attempt starts in parallel.
     pub(crate) stalled_after: Duration,
-    /// If no byte arrives for this long after the last attempt, the read fails.
+    /// If no byte arrives for this long after the last attempt, a read fails. So does a write that makes no
+    /// progress for this long.
     pub(crate) timeout_after: Duration,
     /// Uploads carry the MD5 of their bodies, as Thanos' do. S3 requires a checksum if Object Lock is enabled by
     /// default, and every store supports this one.
@@ -64,6 +65,10 @@ struct StallError {
 }
 
 #[derive(Debug, thiserror::Error)]
+#[error("the request made no progress for {0:?} (http_config.response_header_timeout)")]
+struct WriteStalled(Duration);
+
+#[derive(Debug, thiserror::Error)]
 #[error("the server has no conditional writes (If-None-Match)")]
 struct ConditionRejected;
 
@@ -74,25 +79,20 @@ pub(crate) fn is_condition_rejected(e: &object_store::Error) -> bool {
 
 #[derive(Debug)]
 struct Service {
-    inner: HttpClient,
     requests: BucketRequests,
     /// The hedging state for range reads. The lock is never held across a wait.
     hedging: Mutex<Hedging>,
 }
 
 impl HttpConnector for BucketRequests {
-    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let inner = ReqwestConnector::default().connect(options)?;
-        Ok(HttpClient::new(Service { inner, requests: self.clone(), hedging: Mutex::default() }))
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(Service { requests: self.clone(), hedging: Mutex::default() }))
     }
 }
 
 #[async_trait::async_trait]
 impl HttpService for Service {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        if request.uri().authority().is_none_or(|of| of.as_str() != self.requests.authority) {
-            return self.inner.execute(request).await;
-        }
         let mut listing = request.uri().query().and_then(ListingRequest::from_query);
         if listing == Some(ListingRequest::ByToken) && self.requests.lists_by_marker {
             *request.uri_mut() = listing::by_marker(&request.uri().to_string()).parse().map_err(lasting)?;
@@ -144,19 +144,29 @@ impl Service {
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        if request.method().is_safe() { self.read(request).await } else { self.inner.execute(request).await }
+        if request.method().is_safe() { self.read(request).await } else { self.write(request).await }
     }
 
-    /// Reads a response with its body, which the callers need in memory anyway. The first attempt that succeeds wins.
+    /// A write takes as long as the link needs for it.
+    async fn write(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let BucketRequests { transport, timeout_after, .. } = &self.requests;
+        let progress = Progress::start();
+        let exchange = async { receive(transport.send(request, &progress).await?, 0, &progress).await };
+        let done = progress.unless_stalled(*timeout_after, exchange).await;
+        done.unwrap_or_else(|| Err(lasting(WriteStalled(*timeout_after))))
+    }
+
+    /// The first attempt that succeeds wins.
     async fn read(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let BucketRequests { stalled_after, timeout_after, .. } = self.requests;
-        let progress = Progress { began: Instant::now(), last_ms: AtomicU64::new(0) };
+        let progress = Progress::start();
+        let began = progress.last();
         let mut tries = 1;
         let mut running = FuturesUnordered::from_iter([self.read_once(request.clone(), &progress).boxed()]);
         loop {
             let last = progress.last();
             let wait = if tries < TRIES_MAX { stalled_after * tries } else { timeout_after };
-            let may_hedge = tries == 1 && last == progress.began && is_for_range(&request);
+            let may_hedge = tries == 1 && last == began && is_for_range(&request);
             let slow_after = self.hedging.lock().delay();
             tokio::select! {
                 // Cancel-safe because the requests stay in `running`, and the other branches only wait for time to
@@ -172,7 +182,7 @@ impl Service {
                         continue;
                     }
                     if tries == TRIES_MAX {
-                        return Err(HttpError::new(HttpErrorKind::Timeout, StallError { tries }));
+                        return Err(lasting(StallError { tries }));
                     }
                     tries += 1;
                     running.push(self.read_once(request.clone(), &progress).boxed());
@@ -190,21 +200,14 @@ impl Service {
     async fn read_once(&self, request: HttpRequest, progress: &Progress) -> Result<HttpResponse, HttpError> {
         let is_for_range = is_for_range(&request);
         let sent = Instant::now();
-        let (parts, body) = self.inner.execute(request).await?.into_parts();
-        progress.note();
-        let mut whole: Vec<u8> = Vec::new();
+        let response = self.requests.transport.send(request, progress).await?;
+        let mut expected_bytes = 0;
         if is_for_range {
             self.hedging.lock().record(sent.elapsed());
             // The reader has reserved this size, and no more.
-            let announced = parts.headers.get("content-length").and_then(|len| len.to_str().ok()?.parse().ok());
-            whole.reserve_exact(ANNOUNCED_BYTES_MAX.min(announced.unwrap_or(0)));
+            expected_bytes = ANNOUNCED_BYTES_MAX.min(response.header(&CONTENT_LENGTH).parse().unwrap_or(0));
         }
-        let mut body = body.bytes_stream();
-        while let Some(bytes) = body.next().await {
-            whole.extend_from_slice(&bytes?);
-            progress.note();
-        }
-        Ok(HttpResponse::from_parts(parts, whole.into()))
+        receive(response, expected_bytes, progress).await
     }
 
     /// Replaces the signature of a request.
@@ -245,23 +248,6 @@ async fn md5_of(mut body: HttpRequestBody) -> Result<HeaderValue, HttpError> {
         }
     }
     Ok(HeaderValue::from_str(&BASE64_STANDARD.encode(md5.finalize())).expect("base64 is visible ASCII"))
-}
-
-/// When bytes of a response last arrived.
-struct Progress {
-    began: Instant,
-    last_ms: AtomicU64,
-}
-
-impl Progress {
-    fn note(&self) {
-        let elapsed = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.last_ms.store(elapsed, Ordering::Relaxed);
-    }
-
-    fn last(&self) -> Instant {
-        self.began + Duration::from_millis(self.last_ms.load(Ordering::Relaxed))
-    }
 }
 
 fn digest(hex: &[u8]) -> Option<Vec<u8>> {

@@ -115,3 +115,4 @@ pub use threads::side_by_side;
 
 #[cfg(test)]
 mod tests;
+mod transport;

@@ -77,8 +77,8 @@ pub(crate) fn by_marker(url: &str) -> String {
 
 /// The marker or token of a request.
 fn start_of(url: &str) -> Option<String> {
-    let url = reqwest::Url::parse(url).ok()?;
-    let (_, start) = url.query_pairs().find(|(name, _)| name == "marker" || name == "continuation-token")?;
+    let mut pairs = form_urlencoded::parse(url.split_once('?')?.1.as_bytes());
+    let (_, start) = pairs.find(|(name, _)| name == "marker" || name == "continuation-token")?;
     Some(start.into_owned())
 }
 

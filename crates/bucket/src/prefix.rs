@@ -152,7 +152,6 @@ mod tests {
 
     #[tokio::test]
     async fn a_prefix_is_used_as_written_unless_an_earlier_version_has_escaped_it() {
-        rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
         // The stored keys, the number of denied requests, whether the first write works, and the prefix.
         let cases: [(&[&str], usize, bool, &str); 5] = [
             (&[], 0, true, "ü~"),

@@ -37,7 +37,7 @@ pub(crate) fn stores_with(
     let url = format!("{}://{host}", if s3.insecure { "http" } else { "https" });
     let S3Config { retries_max, part_bytes, .. } = *s3;
     let settings =
-        BucketClientSettings { kind: KIND, url: &url, prefix, http: &s3.http, retries_max, part_bytes, stalled_after };
+        BucketClientSettings { variable, url: &url, prefix, http: &s3.http, retries_max, part_bytes, stalled_after };
     settings.stores(|requests, retry| {
         let region = Arc::clone(&requests.region);
         let S3Config { sends_checksums, lists_by_marker, .. } = *s3;
@@ -63,7 +63,6 @@ fn client(
         // Not every store supports `DeleteObjects`, and blocks are deleted file by file anyway.
         .with_config(AmazonS3ConfigKey::DisableBulkDelete, "true")
         .with_http_connector(requests)
-        .with_client_options(settings.options()?)
         .with_retry(retry);
     builder = match &s3.credentials {
         Some((key, secret)) => {
@@ -177,9 +176,9 @@ mod tests {
         let rejected =
             |text: &str| stores(&s3(text), "", &|_| None).err().map(|e| storage::chain(&e)).unwrap_or_default();
         for (text, expected) in [
-            ("http_config: {tls_config: {server_name: x}}", "http_config.tls_config.server_name"),
-            ("http_config: {tls_config: {cert_file: x, key_file: y}}", "http_config.tls_config.cert_file"),
-            ("http_config: {tls_config: {ca_file: /nowhere}}", "read /nowhere: No such file"),
+            ("http_config: {tls_config: {cert_file: x}}", "needs both cert_file and key_file"),
+            ("http_config: {tls_config: {cert_file: x, key_file: y}}", "client cert x: No such file"),
+            ("http_config: {tls_config: {ca_file: /nowhere}}", "CA cert /nowhere: No such file"),
             ("sse_config: {type: SSE-KMS, kms_key_id: k, kms_encryption_context: {a: b}}", "kms_encryption_context"),
             ("sse_config: {type: SSE-C, encryption_key: /nowhere}", "read /nowhere: No such file"),
         ] {

@@ -282,7 +282,6 @@ mod tests {
 
     #[tokio::test]
     async fn a_bucket_of_s3_is_named_by_its_url_and_without_its_credentials() {
-        rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
         let file = tempfile::NamedTempFile::new().unwrap();
         let locate = async |prefix: &str| {
             let config = "{bucket: b, endpoint: '127.0.0.1:1', insecure: true, access_key: fake, secret_key: hidden}";
@@ -298,7 +297,6 @@ mod tests {
 
     #[tokio::test]
     async fn the_view_names_the_prefix_under_which_the_blocks_are_stored() {
-        rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
         let folder = tempfile::tempdir().unwrap();
         put(folder.path(), 1, "a", &[], &INTEGERS);
         let meta = std::fs::read(folder.path().join(format!("{}/meta.json", Ulid(1)))).unwrap();

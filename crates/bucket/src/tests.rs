@@ -36,6 +36,7 @@ use crate::{Blocks, Bucket, CreateOutcome, Manifest, ManifestBlock};
 
 mod clouds;
 mod following;
+mod links;
 mod long_blocks;
 mod s3_faults;
 mod shares;
@@ -685,8 +686,6 @@ impl Drop for Moto {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_satisfies_the_contract() {
-    // Another test of this process may have installed it already.
-    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let Some(moto) = Moto::start() else { return };
     create_bucket(&moto.endpoint);
     for prefix in ["", "a/b"] {

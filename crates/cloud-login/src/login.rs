@@ -4,7 +4,7 @@ use crate::aws::Signer;
 use config::CloudLogin;
 use config::cloud_login::AzureAd;
 use httpclient::header::AUTHORIZATION;
-use httpclient::{HeaderMap, HeaderValue, Renewals, UnsupportedOption};
+use httpclient::{HeaderMap, HeaderValue, Method, Renewals, UnsupportedOption};
 use object_store::azure::{AzureCredential, AzureCredentialProvider};
 use object_store::gcp::GcpCredentialProvider;
 use parking_lot::Mutex;
@@ -88,7 +88,7 @@ impl Login {
     /// Adds a signature or a token to the headers of a request. Signatures are only valid for `POST` requests.
     pub async fn authorize(&self, url: &str, mut headers: HeaderMap, body: &[u8]) -> Result<HeaderMap, Error> {
         let token = match &self.kind {
-            Kind::Aws(signer) => return signer.sign_post(url, headers, body).await.map_err(Error::Aws),
+            Kind::Aws(signer) => return signer.sign(Method::POST, url, headers, body).await.map_err(Error::Aws),
             Kind::Azure { config, environment, tokens } => {
                 let scope = config.scope.as_deref().unwrap_or(monitor_scope(config.cloud));
                 let create = || azure_tokens(&config.identity, config.cloud, scope, environment);

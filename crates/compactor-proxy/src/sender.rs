@@ -36,8 +36,8 @@ const PASSED_HEADERS: [&str; 2] = ["content-type", "x-narthex-accept-retention"]
 
 /// Maximum number of concurrent requests. Each takes one of the compactor's connections, which other nodes need too.
 pub(crate) const REQUESTS_MAX: usize = 64;
-/// Timeout until the head of the response, so it includes the upload of a file. The compactor has shorter limits, and
-/// pings detect a dead compactor.
+/// Timeout until the head of the response, so it includes the upload of a file. The compactor ends an upload that
+/// stalls, and pings detect a dead compactor.
 const RESPONSE_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// The flags of the querier. The compactor needs them too.

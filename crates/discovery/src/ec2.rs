@@ -237,7 +237,8 @@ impl Service<'_> {
         let body = query([("Action", action), ("Version", EC2_VERSION)].into_iter().chain(parameters)).split_off(1);
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"))]);
-        let headers = self.credentials.sign_post("ec2", self.region, &self.url, headers, body.as_bytes()).await?;
+        let headers =
+            self.credentials.sign(Method::POST, "ec2", self.region, &self.url, headers, body.as_bytes()).await?;
         let requested = async {
             let response = self.client.send(Method::POST, &self.url, &headers, Bytes::from(body.clone())).await?;
             let code = response.status().as_u16();

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use cluster::{HaPairs, PairName};
-use model::{DurationMs, Labels, Metadata, SampleValue, SeriesId, TimeRange, TimestampMs};
+use model::{DurationMs, Labels, Metadata, PackedLabels, SampleValue, SeriesId, TimeRange, TimestampMs};
 use storage::{Appender, RejectReason, SampleSource};
 
 use crate::labels::{self, PairLabelMatch};
@@ -181,9 +181,11 @@ impl<A: Appender> Appender for Filter<'_, A> {
                 return self.appender.packed_series(write, check, count);
             }
             Some(SenderRule::PairLimit) => {
-                self.appender.reject(RejectReason::HaPair, count, || pair_limit_message(&found))
+                self.appender.reject(RejectReason::HaPair, count, || with_series(pair_limit_message(&found), packed))
             }
-            None if is_first => self.appender.reject(RejectReason::HaPair, count, || unusable(senders, &found)),
+            None if is_first => {
+                self.appender.reject(RejectReason::HaPair, count, || with_series(unusable(senders, &found), packed))
+            }
             Some(SenderRule::Drop) | None => {}
         }
         None
@@ -231,6 +233,13 @@ impl<A: Appender> Appender for Filter<'_, A> {
         if matches!(self.plan.pass, DedupPass::First { .. }) {
             self.appender.reject(reason, sample_count, example);
         }
+    }
+}
+
+fn with_series(message: String, packed: &[u8]) -> String {
+    match PackedLabels::check(packed) {
+        Some(labels) => format!("{message}. One series is {}", limits::quote(&labels.to_labels().to_string())),
+        None => message,
     }
 }
 

@@ -2,49 +2,36 @@
 
 use std::borrow::Cow;
 use std::error::Error;
-use std::io::ErrorKind;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use config::HttpClientConfig;
 use config::http_client::{Authentication, ValueSource};
 use config::url::Url;
 use futures::future::BoxFuture;
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use hyper::header::{
     AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION,
 };
 use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::client::legacy;
-use hyper_util::client::legacy::connect::capture_connection;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, percent_encode};
-use tower::util::BoxCloneSyncService;
 
 use crate::address::{host_and_port, uri_of};
 use crate::body::{BodyError, Inflate};
-use crate::connect::{CleanedStream, ConnectError, Connector, ReuseFlag, proxy_authorization};
-use crate::late_dials::LateDials;
+use crate::connect::{ConnectError, Connector, proxy_authorization};
 use crate::lookup::AwaitedNames;
 use crate::oauth2::OAuth2Tokens;
+use crate::pool::{ConnectionOptions, Pool, StreamSlot};
 use crate::proxy::{EnvironmentProxy, ProxyRule};
 use crate::tls::{Tls, TlsError, TlsFilesStamp, is_too_old};
+use crate::upload::RequestBody;
 use crate::userinfo::{self, without_password};
-use crate::{redirect, socks};
+use crate::{redirect, resend, socks};
 
 /// As in Go, a request fails after ten redirects.
 const REDIRECTS_MAX: usize = 10;
-/// Time until an unused connection is closed. Source: `prometheus/common`.
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// Interval and timeout of pings on idle HTTP/2 connections. Source: `prometheus/common`.
-const PING_INTERVAL: Duration = Duration::from_secs(60);
-const PING_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum number of headers in a response. Go and hyper also limit their total length.
-const HEADERS_MAX: usize = 4096;
-/// Maximum number of unused connections per host.
-const IDLE_PER_HOST_MAX: usize = 64;
 
 /// Headers that are not sent to other hosts after a redirect. Source: `sensitiveHeadersOnRedirect` of
 /// `prometheus/common`, without names that `http_headers` does not allow.
@@ -134,14 +121,26 @@ pub enum FetchCause {
 }
 
 impl FetchError {
+    /// The message, for a request whose URL is secret.
+    pub fn without_url(&self) -> String {
+        match self {
+            FetchError::NoUrl(_) => "the URL is invalid".to_owned(),
+            FetchError::Url { why, .. } => why.clone(),
+            FetchError::Send { source, .. } => root_text(source),
+            FetchError::Redirects { .. } => format!("stopped after {REDIRECTS_MAX} redirects"),
+            FetchError::File { .. } | FetchError::Token(_) | FetchError::Header(_) | FetchError::Tls(_) => {
+                self.to_string()
+            }
+        }
+    }
+
     pub fn cause(&self) -> FetchCause {
         match self {
             FetchError::NoUrl(_) | FetchError::Url { .. } | FetchError::Redirects { .. } => FetchCause::Other,
             FetchError::File { .. } | FetchError::Token(_) | FetchError::Header(_) => FetchCause::Credentials,
             FetchError::Tls(_) => FetchCause::Tls,
             FetchError::Send { source, .. } => {
-                let mut chain = std::iter::successors(source.source(), |error| (*error).source());
-                chain.find_map(cause_of).unwrap_or(FetchCause::Connection)
+                resend::causes(source).find_map(cause_of).unwrap_or(FetchCause::Connection)
             }
         }
     }
@@ -169,34 +168,26 @@ fn root_text(error: &legacy::Error) -> String {
     text
 }
 
-type HyperClient = legacy::Client<BoxCloneSyncService<Uri, TokioIo<CleanedStream>, ConnectError>, Full<Bytes>>;
-
 /// An HTTP client with its connections. Each job has one.
 pub struct Client {
     config: HttpClientConfig,
     proxy: ProxyRule,
     awaited: AwaitedNames,
-    /// The client for requests without TLS. It reads no files.
-    plain: HyperClient,
+    /// For requests without TLS. It reads no files.
+    plain: Arc<Pool>,
     /// For requests with TLS. It is created at the first request and again when a file has changed. The lock is held
     /// while it is created, which takes a few milliseconds, and never across an await.
-    with_tls: Mutex<Option<(TlsFilesStamp, HyperClient)>>,
+    with_tls: Mutex<Option<(TlsFilesStamp, Arc<Pool>)>>,
     /// For `oauth2`.
     tokens: Option<Box<OAuth2Tokens>>,
     user_agent: HeaderValue,
-    protocol: Protocol,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Protocol {
-    /// HTTP/1.1, unless the handshake of TLS selects HTTP/2.
-    Negotiated,
-    Http2,
+    options: ConnectionOptions,
 }
 
 /// A response whose body has not been read.
 pub struct Response {
     inner: hyper::Response<hyper::body::Incoming>,
+    _slot: StreamSlot,
 }
 
 impl Client {
@@ -210,7 +201,8 @@ impl Client {
         let proxy = ProxyRule::new(&config.proxy, environment)?;
         let awaited = AwaitedNames::default();
         let connector = Connector { proxy: proxy.clone(), tls: None, socket: None, awaited: awaited.clone() };
-        let plain = hyper_client(connector, Protocol::Negotiated);
+        let options = ConnectionOptions::default();
+        let plain = Pool::new(connector, options);
         let tokens = match &config.authentication {
             Some(Authentication::OAuth2(oauth2)) => Some(Box::new(OAuth2Tokens::new(oauth2, environment, user_agent)?)),
             _ => None,
@@ -225,15 +217,24 @@ impl Client {
             with_tls: Mutex::new(None),
             tokens,
             user_agent,
-            protocol: Protocol::Negotiated,
+            options,
         })
     }
 
     /// The same client with HTTP/2 only, even without TLS, as gRPC needs it.
     pub fn for_grpc(mut self) -> Client {
-        (self.config.enable_http2, self.config.follow_redirects, self.protocol) = (true, false, Protocol::Http2);
-        self.plain = hyper_client(self.connector(None), self.protocol);
-        self
+        (self.config.enable_http2, self.config.follow_redirects) = (true, false);
+        self.with_connections(ConnectionOptions { is_http2_only: true, ..ConnectionOptions::default() })
+    }
+
+    /// The same client with other options. Must be called before the first request.
+    pub fn with_connections(self, options: ConnectionOptions) -> Client {
+        Client { plain: Pool::new(self.connector(None), options), options, ..self }
+    }
+
+    /// Reads the files of the TLS configuration now, instead of at the first request.
+    pub fn load_tls(&self) -> Result<(), FetchError> {
+        self.tls_pool().map(drop)
     }
 
     /// A client whose `http` URLs all lead to a Unix socket.
@@ -241,7 +242,7 @@ impl Client {
         let client = Client::new(config, &EnvironmentProxy::default(), user_agent)?;
         let connector =
             Connector { proxy: ProxyRule::default(), socket: Some(path.to_owned()), ..client.connector(None) };
-        Ok(Client { plain: hyper_client(connector, client.protocol), proxy: ProxyRule::default(), ..client })
+        Ok(Client { plain: Pool::new(connector, client.options), proxy: ProxyRule::default(), ..client })
     }
 
     /// The name whose look-up holds up requests to `url`, for the error after a timeout.
@@ -256,13 +257,24 @@ impl Client {
 
     /// Sends a request and follows redirects if the configuration allows it. Credentials are only sent to the first
     /// host and its subdomains.
-    #[inline(never)]
     pub fn send<'a>(
         &'a self,
         method: Method,
         url: &'a str,
         headers: &'a HeaderMap,
         body: Bytes,
+    ) -> BoxFuture<'a, Result<Response, FetchError>> {
+        self.upload(method, url, headers, RequestBody::new([body]))
+    }
+
+    /// Like [`Client::send`], for a body in pieces or with a [`Progress`](crate::Progress).
+    #[inline(never)]
+    pub fn upload<'a>(
+        &'a self,
+        method: Method,
+        url: &'a str,
+        headers: &'a HeaderMap,
+        body: RequestBody,
     ) -> BoxFuture<'a, Result<Response, FetchError>> {
         Box::pin(async move {
             let mut head = self.headers(headers).await?;
@@ -272,17 +284,9 @@ impl Client {
             let mut body = body;
             let mut renewable = self.tokens.as_ref().filter(|_| !headers.contains_key(AUTHORIZATION));
             for _ in 0..=REDIRECTS_MAX {
-                let request = || self.request(&method, &url, &head, &body);
-                let client = self.client_for(request()?.uri())?;
-                let sent = loop {
-                    let (sent, was_used) = send_once(&client, request()?).await;
-                    // A server can close an idle connection at the moment of the next request. As in Go, requests that
-                    // change nothing are then sent again. The loop ends at the latest with a new connection.
-                    if !was_used || method != Method::GET || !sent.as_ref().is_err_and(is_closed) {
-                        break sent;
-                    }
-                };
-                let inner =
+                let request = self.request(&method, &url, &head, &body)?;
+                let sent = resend::send(&*self.pool_for(request.uri())?, &request).await;
+                let (inner, _slot) =
                     sent.map_err(|source| FetchError::Send { method: go_name(&method), url: shown(&url), source })?;
                 // The token may have been revoked. The request is sent once more, with a new one.
                 if inner.status() == StatusCode::UNAUTHORIZED
@@ -294,9 +298,9 @@ impl Client {
                 }
                 let next =
                     if self.config.follow_redirects { redirect::next_method(inner.status(), &method) } else { None };
-                let Some((next_method, keeps_body)) = next else { return Ok(Response { inner }) };
+                let Some((next_method, keeps_body)) = next else { return Ok(Response { inner, _slot }) };
                 let Some(location) = inner.headers().get(LOCATION).filter(|location| !location.is_empty()) else {
-                    return Ok(Response { inner });
+                    return Ok(Response { inner, _slot });
                 };
                 let location = as_utf8(location.as_bytes());
                 let next = url.join(&location).map_err(|e| FetchError::Url {
@@ -312,7 +316,7 @@ impl Client {
                 }
                 (method, url) = (next_method, next);
                 if !keeps_body {
-                    body = Bytes::new();
+                    body = RequestBody::default();
                 }
             }
             Err(FetchError::Redirects { url: shown(&url) })
@@ -324,8 +328,8 @@ impl Client {
         method: &Method,
         url: &Url,
         head: &HeaderMap,
-        body: &Bytes,
-    ) -> Result<Request<Full<Bytes>>, FetchError> {
+        body: &RequestBody,
+    ) -> Result<Request<RequestBody>, FetchError> {
         let uri = uri_of(url).map_err(|why| FetchError::Url { method: go_name(method), url: shown(url), why })?;
         let is_https = uri.scheme_str() == Some("https");
         let mut headers = HeaderMap::with_capacity(head.len() + 2);
@@ -347,7 +351,7 @@ impl Client {
         if let Some(value) = for_proxy {
             headers.insert(hyper::header::PROXY_AUTHORIZATION, value);
         }
-        let mut request = Request::new(Full::new(body.clone()));
+        let mut request = Request::new(body.clone());
         *request.method_mut() = method.clone();
         *request.uri_mut() = uri;
         *request.headers_mut() = headers;
@@ -358,23 +362,24 @@ impl Client {
         Connector { proxy: self.proxy.clone(), tls, socket: None, awaited: self.awaited.clone() }
     }
 
-    fn client_for(&self, uri: &Uri) -> Result<HyperClient, FetchError> {
+    fn pool_for(&self, uri: &Uri) -> Result<Arc<Pool>, FetchError> {
         let proxy_speaks_tls = self.proxy.proxy_of(uri).is_some_and(|p| p.scheme_str() == Some("https"));
-        if uri.scheme_str() != Some("https") && !proxy_speaks_tls {
-            return Ok(self.plain.clone());
-        }
+        if uri.scheme_str() == Some("https") || proxy_speaks_tls { self.tls_pool() } else { Ok(self.plain.clone()) }
+    }
+
+    fn tls_pool(&self) -> Result<Arc<Pool>, FetchError> {
         let stamp = TlsFilesStamp::from_config(&self.config.tls);
         let mut made = self.with_tls.lock();
-        if let Some((made_of, client)) = made.as_ref()
+        if let Some((made_of, pool)) = made.as_ref()
             && *made_of == stamp
         {
-            return Ok(client.clone());
+            return Ok(pool.clone());
         }
         let tls =
             Tls::new(&self.config.tls, self.config.enable_http2).map_err(|e: TlsError| FetchError::Tls(Box::new(e)))?;
-        let client = hyper_client(self.connector(Some(tls)), self.protocol);
-        *made = Some((stamp, client.clone()));
-        Ok(client)
+        let pool = Pool::new(self.connector(Some(tls)), self.options);
+        *made = Some((stamp, pool.clone()));
+        Ok(pool)
     }
 
     async fn headers(&self, headers: &HeaderMap) -> Result<HeaderMap, FetchError> {
@@ -440,6 +445,10 @@ impl Response {
         format!("{} {reason}", code.as_u16()).trim_end().to_owned()
     }
 
+    pub fn headers(&self) -> &HeaderMap {
+        self.inner.headers()
+    }
+
     /// The value of a header. Empty if it is missing or not ASCII.
     pub fn header(&self, name: &HeaderName) -> &str {
         self.inner.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or("")
@@ -468,63 +477,12 @@ impl Response {
         Box::pin(async move {
             let encoding = self.header(&CONTENT_ENCODING).to_owned();
             let mut inflate = Inflate::new(&encoding, limit_bytes, expected_bytes);
-            while let Some(frame) = self.inner.body_mut().frame().await {
-                if let Ok(data) = frame.map_err(BodyError::Connection)?.into_data() {
-                    inflate.push(&data)?;
-                }
+            while let Some(data) = self.chunk().await? {
+                inflate.push(&data)?;
             }
             inflate.finish()
         })
     }
-}
-
-/// Sends a request. Also returns whether the connection had been used before.
-async fn send_once(
-    client: &HyperClient,
-    mut request: Request<Full<Bytes>>,
-) -> (Result<hyper::Response<hyper::body::Incoming>, legacy::Error>, bool) {
-    let connection = capture_connection(&mut request);
-    let sent = client.request(request).await;
-    let mut extras = hyper::http::Extensions::new();
-    connection.connection_metadata().iter().for_each(|connected| connected.get_extras(&mut extras));
-    let Some(used) = extras.remove::<ReuseFlag>() else { return (sent, false) };
-    let was_used = used.is_noted();
-    if sent.is_ok() {
-        used.note();
-    }
-    (sent, was_used)
-}
-
-/// Whether the server closed the connection without a response.
-fn is_closed(error: &legacy::Error) -> bool {
-    let mut causes = std::iter::successors(error.source(), |cause: &&(dyn Error + 'static)| (*cause).source());
-    causes.any(|cause| {
-        let by_hyper = cause.downcast_ref::<hyper::Error>().is_some_and(|e| e.is_incomplete_message() || e.is_closed());
-        let kind = cause.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
-        by_hyper || matches!(kind, Some(ErrorKind::ConnectionReset | ErrorKind::BrokenPipe))
-    })
-}
-
-fn hyper_client(connector: Connector, protocol: Protocol) -> HyperClient {
-    let connector = Arc::new(connector);
-    let late = LateDials::default();
-    let service = tower::service_fn(move |uri: Uri| connector.clone().connect(uri, late.clone()));
-    legacy::Client::builder(TokioExecutor::new())
-        // Embedded servers expect header names in Go's notation, and send response heads that only Go accepts.
-        .http1_title_case_headers(true)
-        .http1_allow_obsolete_multiline_headers_in_responses(true)
-        .http1_allow_spaces_after_header_name_in_responses(true)
-        .http1_ignore_invalid_headers_in_responses(true)
-        .http1_max_headers(HEADERS_MAX)
-        .timer(TokioTimer::new())
-        .http2_only(protocol == Protocol::Http2)
-        .http2_keep_alive_interval(PING_INTERVAL)
-        .http2_keep_alive_timeout(PING_TIMEOUT)
-        .http2_keep_alive_while_idle(true)
-        .pool_timer(TokioTimer::new())
-        .pool_idle_timeout(IDLE_TIMEOUT)
-        .pool_max_idle_per_host(IDLE_PER_HOST_MAX)
-        .build(BoxCloneSyncService::new(service))
 }
 
 fn reject_unsupported(config: &HttpClientConfig) -> Result<(), UnsupportedOption> {

@@ -23,6 +23,7 @@ use tower::ServiceExt;
 
 use crate::late_dials::LateDials;
 use crate::lookup::AwaitedNames;
+use crate::pool::SettingsReader;
 use crate::proxy::ProxyRule;
 use crate::status_line::StatusLine;
 use crate::tls::Tls;
@@ -36,6 +37,11 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(300);
 /// firewall or NAT, and close one whose peer is gone.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const KEEP_ALIVE_PROBES: u32 = 9;
+
+/// What the kernel takes before it can send it. By default that is megabytes, so an upload over a slow link would seem to
+/// stall while they are sent, and pings would wait behind them.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// Maximum length of a response to `CONNECT`.
 const CONNECT_RESPONSE_BYTES_MAX: usize = 16 << 10;
@@ -53,6 +59,8 @@ pub(crate) enum ConnectError {
     Port(String),
     #[error("dial tcp {address}: connect: {text}")]
     Dial { address: String, text: String, kind: Option<io::ErrorKind> },
+    #[error("dial tcp: i/o timeout")]
+    Timeout,
     #[error("dial unix {path}: connect: {source}")]
     DialSocket { path: String, source: io::Error },
     #[error("tls: {}{}", .0, hint(.0))]
@@ -80,7 +88,7 @@ impl ConnectError {
             ConnectError::Lookup { .. } | ConnectError::NoAddress { .. } => FetchCause::Lookup,
             ConnectError::Dial { kind: Some(ConnectionRefused), .. } => FetchCause::ConnectionRefused,
             ConnectError::Dial { kind: Some(HostUnreachable | NetworkUnreachable), .. } => FetchCause::Unreachable,
-            ConnectError::Dial { kind: Some(TimedOut), .. } => FetchCause::Timeout,
+            ConnectError::Dial { kind: Some(TimedOut), .. } | ConnectError::Timeout => FetchCause::Timeout,
             ConnectError::Handshake(_) | ConnectError::ServerName(_) | ConnectError::NoTls => FetchCause::Tls,
             ConnectError::DialProxy(_)
             | ConnectError::Proxy(_)
@@ -125,9 +133,10 @@ impl Connector {
         self: Arc<Self>,
         target: Uri,
         late: LateDials,
+        settings: SettingsReader,
     ) -> Result<TokioIo<CleanedStream>, ConnectError> {
         let stream = late.race(&target, self.open(target.clone()).boxed()).await?;
-        Ok(TokioIo::new(CleanedStream { stream, status_line: StatusLine::default() }))
+        Ok(TokioIo::new(CleanedStream { stream, status_line: StatusLine::default(), settings }))
     }
 
     async fn open(self: Arc<Self>, target: Uri) -> Result<Stream, ConnectError> {
@@ -265,7 +274,10 @@ async fn dial_address(address: SocketAddr) -> Result<TcpStream, ConnectError> {
     connector.set_keepalive_retries(Some(KEEP_ALIVE_PROBES));
     let uri = Uri::try_from(format!("http://resolved:{}", address.port())).expect("a name and a port");
     let connected = connector.oneshot(uri).await;
-    connected.map(TokioIo::into_inner).map_err(|e| dial_error(address, e.source().unwrap_or(&e)))
+    let stream = connected.map_err(|e| dial_error(address, e.source().unwrap_or(&e)))?.into_inner();
+    #[cfg(target_os = "linux")]
+    socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX).ok();
+    Ok(stream)
 }
 
 fn dial_error(address: SocketAddr, error: &(dyn Error + 'static)) -> ConnectError {
@@ -293,6 +305,7 @@ impl ReuseFlag {
 pub(crate) struct CleanedStream {
     stream: Stream,
     status_line: StatusLine,
+    settings: SettingsReader,
 }
 
 impl Connection for CleanedStream {
@@ -307,6 +320,9 @@ impl AsyncRead for CleanedStream {
         let before = buf.filled().len();
         loop {
             ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
+            if this.status_line == StatusLine::Never {
+                this.settings.read(&buf.filled()[before..]);
+            }
             let is_end = buf.filled().len() == before;
             let left = this.status_line.clean(&mut buf.filled_mut()[before..]);
             buf.set_filled(before + left);

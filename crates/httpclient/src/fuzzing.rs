@@ -7,14 +7,16 @@ use hyper::Uri;
 use crate::address::{port, uri_of};
 use crate::body::BodyError;
 use crate::oauth2::token_in_form;
+use crate::pool::streams_max_of;
 use crate::proxy::spares;
 use crate::{Inflate, socks};
 
 const LIMIT_BYTES: usize = 64 << 10;
 
-/// Reads a body as a form with a token. Decompresses it at once and in pieces; the results must be equal and within the
-/// limit.
+/// Reads a body as the settings of HTTP/2, and as a form with a token. Decompresses it at once and in pieces; the results
+/// must be equal and within the limit.
 pub fn fuzz_body(bytes: &[u8]) {
+    assert_eq!(streams_max_of([bytes].into_iter()), streams_max_of(bytes.chunks(7)));
     assert!(token_in_form(bytes).is_none_or(|token| !token.access_token.is_empty()));
     let whole = inflate(bytes, bytes.len().max(1));
     for piece in [1, 7] {

@@ -10,8 +10,8 @@ use hyper::Uri;
 use parking_lot::Mutex;
 use process::task;
 
-use crate::client::IDLE_TIMEOUT;
 use crate::connect::{ConnectError, Stream};
+use crate::pool::IDLE_TIMEOUT;
 
 /// How long a dial continues without its request.
 const LATE_DIAL_TIMEOUT: Duration = Duration::from_secs(30);

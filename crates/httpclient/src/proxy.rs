@@ -20,6 +20,14 @@ pub struct EnvironmentProxy {
     pub no_proxy: String,
 }
 
+impl EnvironmentProxy {
+    /// `variable` returns the value of an environment variable.
+    pub fn read(variable: &dyn Fn(&str) -> Option<String>) -> EnvironmentProxy {
+        let value = |name: &str| variable(name).or_else(|| variable(&name.to_ascii_lowercase())).unwrap_or_default();
+        EnvironmentProxy { http: value("HTTP_PROXY"), https: value("HTTPS_PROXY"), no_proxy: value("NO_PROXY") }
+    }
+}
+
 /// The proxies of a client.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProxyRule {

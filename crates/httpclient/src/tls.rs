@@ -82,18 +82,17 @@ impl Tls {
             versions.push(&rustls::version::TLS12);
         }
         let builder = ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&versions)?;
-        let builder = match &config.ca {
-            _ if config.insecure_skip_verify => {
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServerCertificate(provider.clone())))
-            }
+        let verifier: Arc<dyn ServerCertVerifier> = match &config.ca {
+            _ if config.insecure_skip_verify => Arc::new(AnyServerCertificate(provider.clone())),
             Some(ca) => {
                 let listed = certificates("CA cert", &text("CA cert", ca, |t| t.clone())?)?;
-                builder
-                    .dangerous()
-                    .with_custom_certificate_verifier(Arc::new(CaFileVerifier::new(listed, provider.clone())?))
+                let mut roots = RootCertStore::empty();
+                listed.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;
+                Arc::new(RootsVerifier::new(roots, listed))
             }
-            None => builder.with_root_certificates(system_roots()?),
+            None => system_verifier()?,
         };
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         let mut client = match (&config.cert, &config.key) {
             (Some(cert), Some(key)) => {
                 let chain = certificates("client cert", &text("client cert", cert, |t| t.clone())?)?;
@@ -143,36 +142,33 @@ fn certificates(what: &'static str, pem: &str) -> Result<Vec<CertificateDer<'sta
 
 /// The system's certificate authorities. They are read once, because some hundred certificates take several
 /// milliseconds.
-fn system_roots() -> Result<Arc<RootCertStore>, TlsError> {
-    static ROOTS: OnceLock<Arc<RootCertStore>> = OnceLock::new();
-    let roots = ROOTS.get_or_init(|| {
-        let mut store = RootCertStore::empty();
-        store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        Arc::new(store)
+fn system_verifier() -> Result<Arc<RootsVerifier>, TlsError> {
+    static VERIFIER: OnceLock<Option<Arc<RootsVerifier>>> = OnceLock::new();
+    let verifier = VERIFIER.get_or_init(|| {
+        let listed = rustls_native_certs::load_native_certs().certs;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(listed.iter().cloned());
+        (!roots.is_empty()).then(|| Arc::new(RootsVerifier::new(roots, listed)))
     });
-    if roots.is_empty() { Err(TlsError::NoSystemRoots) } else { Ok(roots.clone()) }
+    verifier.clone().ok_or(TlsError::NoSystemRoots)
 }
 
-/// Verifies servers with `ca_file`: the certificate must be issued by one of its authorities or, as in Go, be listed
-/// itself. Webpki rejects a listed certificate of an authority, and `openssl req -x509` creates no others.
+/// Verifies servers with the roots of `ca_file` or of the system: the certificate must be issued by one of them or, as in
+/// Go, be listed itself. Webpki rejects a listed certificate of an authority, and `openssl req -x509` creates no others.
 #[derive(Debug)]
-struct CaFileVerifier {
+struct RootsVerifier {
     by_authority: Arc<WebPkiServerVerifier>,
     listed: Vec<CertificateDer<'static>>,
 }
 
-impl CaFileVerifier {
-    fn new(listed: Vec<CertificateDer<'static>>, provider: Arc<CryptoProvider>) -> Result<CaFileVerifier, TlsError> {
-        let mut roots = RootCertStore::empty();
-        for certificate in &listed {
-            roots.add(certificate.clone())?;
-        }
-        let by_authority = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
-        Ok(CaFileVerifier { by_authority: by_authority.expect("there are roots and no revocation lists"), listed })
+impl RootsVerifier {
+    fn new(roots: RootCertStore, listed: Vec<CertificateDer<'static>>) -> RootsVerifier {
+        let by_authority = WebPkiServerVerifier::builder_with_provider(roots.into(), crypto_provider().into()).build();
+        RootsVerifier { by_authority: by_authority.expect("there are roots and no revocation lists"), listed }
     }
 }
 
-impl ServerCertVerifier for CaFileVerifier {
+impl ServerCertVerifier for RootsVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

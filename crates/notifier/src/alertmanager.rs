@@ -8,16 +8,19 @@ use parking_lot::Mutex;
 use process::task;
 use rule_status::Delivery;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tracing::{debug, error, warn};
 
 use crate::message::{Ends, QueuedAlert, body, ends_of};
 use crate::metrics::AlertmanagerMetrics;
 use crate::tenant_queues::{BurstBudget, SendingTenant, TenantQueues};
-use crate::transport::{AlertmanagerClient, without_response};
+use crate::transport::{AlertmanagerClient, is_about_alerts, without_response};
 
 /// Maximum time for sending queued alerts after an Alertmanager was removed or the process was stopped.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Further requests for finding the invalid alerts of a batch. One among 256 takes 16.
+const SPLIT_REQUESTS_MAX: usize = 64;
 
 /// How long dropped alerts count as a failure. Rules send alerts again every minute, so a lasting overflow stays listed.
 pub(crate) const DROPS_LISTED_FOR: Duration = Duration::from_secs(5 * 60);
@@ -175,6 +178,8 @@ impl SendState {
     }
 
     /// Sends the next batch once, even if that fails. Returns false if the queue is empty.
+    ///
+    /// Alertmanager does not say which alerts of a batch are invalid, so such a batch is sent again in halves.
     async fn send_next(&self) -> bool {
         let AlertmanagerSettings { url, post, timeout, batch_size, metrics, .. } = &self.settings;
         let batch = {
@@ -184,17 +189,36 @@ impl SendState {
             batch
         };
         let Some((sender, batch)) = batch else { return false };
-        let started = Instant::now();
-        let sent = tokio::time::timeout(*timeout, post.post(url.clone(), sender, Bytes::from(body(&batch)))).await;
-        let took = started.elapsed();
-        let sent = sent.unwrap_or_else(|_| Err(format!("no answer within {timeout:?}")));
-        self.outbox.lock().last_error = sent.clone().err();
+        let deadline = Instant::now() + *timeout;
+        let mut parts = vec![&batch[..]];
+        let mut split_requests = 0;
+        let mut last_error = None;
+        while let Some(part) = parts.pop() {
+            let started = Instant::now();
+            let sent = timeout_at(deadline, post.post(url.clone(), sender.clone(), Bytes::from(body(part)))).await;
+            let sent = sent.unwrap_or_else(|_| Err(format!("no answer within {timeout:?}")));
+            if part.len() > 1 && split_requests < SPLIT_REQUESTS_MAX && sent.as_ref().is_err_and(|e| is_about_alerts(e))
+            {
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([second, first]);
+                split_requests += 2;
+                continue;
+            }
+            self.record(part, &sent, started.elapsed());
+            last_error = sent.err().or(last_error);
+        }
+        self.outbox.lock().last_error = last_error;
+        true
+    }
+
+    fn record(&self, batch: &[QueuedAlert], sent: &Result<(), String>, took: Duration) {
+        let AlertmanagerSettings { url, metrics, .. } = &self.settings;
         let alertmanager = url.as_str().into();
-        let delivery = match &sent {
+        let delivery = match sent {
             Ok(()) => Delivery::Taken { alertmanager },
             Err(error) => Delivery::Failed { alertmanager, error: limits::shortened(without_response(error)).into() },
         };
-        for message in &batch {
+        for message in batch {
             message.alert.record(&delivery);
         }
         match sent {
@@ -206,12 +230,12 @@ impl SendState {
                 error!(
                     url,
                     alerts = batch.len(),
+                    first = batch.first().and_then(|message| message.labels.get("alertname")),
                     error,
                     "sending alerts failed; rules send again those that still fire"
                 );
                 metrics.failed(batch.len(), took);
             }
         }
-        true
     }
 }

@@ -3,7 +3,7 @@
 
 use foldhash::HashMap;
 use limits::{Budget, Reservation};
-use model::{DurationMs, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs};
+use model::{DurationMs, PackedLabels, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 
 use crate::error::Invalid;
@@ -99,10 +99,16 @@ impl DeltaTotals {
             }
             key.clear();
             SeriesId::put_tenant(tenant, &mut key);
+            let tenant_bytes = key.len();
             row.pack(text, &mut key);
             let delta_bytes = row.value.as_ref().map_or(0, bytes);
             match own.add(SeriesId::from_packed(&key), row, layout, now, bytes_max) {
-                Ok(()) => report.late_deltas += u64::from(row.value.is_none()),
+                Ok(()) if row.value.is_some() => {}
+                Ok(()) => {
+                    report.late_deltas += 1;
+                    let labels = || PackedLabels::check(&key[tenant_bytes..]).map(PackedLabels::to_labels);
+                    report.late_series = report.late_series.take().or_else(labels);
+                }
                 Err(error) => {
                     report.invalid_points += 1;
                     first_error.get_or_insert(error);

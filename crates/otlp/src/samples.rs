@@ -33,6 +33,8 @@ pub struct TranslationReport {
     pub invalid_points: u64,
     /// Deltas that were left out because their total is newer.
     pub late_deltas: u64,
+    /// The series of one of these.
+    pub late_series: Option<model::Labels>,
     /// Label names that several attributes of a point became.
     pub name_collisions: u64,
     /// Histograms with a sum and without a count.

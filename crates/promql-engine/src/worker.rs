@@ -513,13 +513,15 @@ pub(crate) fn count_source(
     steps: &mut Option<StepStats>,
 ) {
     let uses = pipeline.uses as u64;
-    let repeat = if pipeline.counts { pipeline.repeat.saturating_mul(uses) } else { 0 };
-    stats.add_seen(samples_seen.seen.saturating_mul(repeat));
+    let repeat = if pipeline.counts { pipeline.repeat } else { 0 };
+    stats.add_seen(samples_seen.seen.saturating_mul(repeat).saturating_mul(uses));
     let reads = pipeline.reads.as_deref();
     stats.samples_read += uses * reads.map_or(samples_seen.read, |readers| readers.read_of(&counted.read));
     if let Some(steps) = steps {
-        steps.add_seen(&counted.seen, repeat);
-        (0..uses).for_each(|_| steps.add_read(&counted.read, reads));
+        for _ in 0..uses {
+            steps.add_seen(&counted.seen, repeat);
+            steps.add_read(&counted.read, reads);
+        }
     }
 }
 

@@ -4,12 +4,14 @@
 //! when it contains the voter's id. So a `db/` without its files is corrupt, never a new directory: a voter must not
 //! forget its votes. The column family `meta` has the format, the voter's id, the vote, the committed and purged log
 //! ids, and the newest snapshot. The column family `log` has the entries by index, in big-endian order.
+//! `synced` has a sequence number of RocksDB up to which writes are durable, in 8 bytes, little-endian.
 //!
 //! The version of RocksDB depends on the host that builds the binary. Each C function that this file reaches must be in
 //! `tools/build/rocksdb-functions.txt`, against which `tools/build/rocksdb.sh` checks a distribution's library.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,6 +26,8 @@ use crate::transport::VoterId;
 
 const META: &str = "meta";
 const LOG: &str = "log";
+
+const SYNCED: &str = "synced";
 
 const KEY_FORMAT: &str = "format";
 const KEY_ID: &str = "id";
@@ -116,6 +120,7 @@ pub(crate) struct Db {
     // Dropped in this order: RocksDB closes its files before the lock is released.
     rocks: DB,
     id: VoterId,
+    synced: File,
     directory: Arc<Directory>,
 }
 
@@ -139,9 +144,10 @@ impl Db {
     pub(crate) fn open_existing(directory: Arc<Directory>) -> Result<Db, OpenError> {
         let dir = &directory.path;
         check_free_space(dir)?;
-        let rocks = open_rocks(&dir.join("db"), Existence::Must).map_err(|e| classify(dir, e))?;
+        let rocks = recover(dir).map_err(|e| classify(dir, e))?;
         let id = identify(dir, &rocks)?;
-        Ok(Db { rocks, id, directory })
+        let synced = create_synced(dir, &rocks).map_err(|source| OpenError::Io { dir: dir.clone(), source })?;
+        Ok(Db { rocks, id, synced, directory })
     }
 
     pub(crate) fn directory(&self) -> Arc<Directory> {
@@ -176,7 +182,10 @@ impl Db {
 
     /// Makes all earlier writes durable.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        self.rocks.flush_wal(true).map_err(to_io)
+        let sequence = self.rocks.latest_sequence_number();
+        self.rocks.flush_wal(true).map_err(to_io)?;
+        // Not synced itself: an older number is still true.
+        self.synced.write_all_at(&sequence.to_le_bytes(), 0)
     }
 
     /// The entries from index `start` on, in order, as of now.
@@ -258,9 +267,42 @@ fn log(rocks: &DB) -> &ColumnFamily {
     rocks.cf_handle(LOG).expect("the database was opened with this column family")
 }
 
-enum Existence {
-    Must,
-    MustNot,
+#[derive(Clone, Copy, PartialEq)]
+enum OpenMode {
+    Create,
+    /// Only the last record of the write-ahead log may be incomplete.
+    Strict,
+    /// Reads up to the first bad record, and changes no file.
+    Inspect,
+    /// Discards everything from the first bad record on.
+    DiscardBadEnd,
+}
+
+/// Opens an existing database. A power loss can leave zeros or other bytes in place of records that were not synced, and
+/// so never acknowledged. These are discarded. A bad record that was synced is corruption: without it, the voter might
+/// have forgotten a vote.
+fn recover(dir: &Path) -> Result<DB, rocksdb::Error> {
+    let path = dir.join("db");
+    let error = match open_rocks(&path, OpenMode::Strict) {
+        Err(error) if error.kind() == ErrorKind::Corruption => error,
+        opened => return opened,
+    };
+    let synced = fs::read(dir.join(SYNCED)).ok().and_then(|bytes| Some(u64::from_le_bytes(bytes.try_into().ok()?)));
+    let intact = open_rocks(&path, OpenMode::Inspect)?.latest_sequence_number();
+    if !synced.is_some_and(|synced| (1..=intact).contains(&synced)) {
+        return Err(error);
+    }
+    tracing::warn!(%error, "discarding the end of the Raft log, which was never synced");
+    open_rocks(&path, OpenMode::DiscardBadEnd)
+}
+
+/// Opening has made all that it read durable.
+fn create_synced(dir: &Path, rocks: &DB) -> io::Result<File> {
+    let file = File::options().write(true).create(true).truncate(false).open(dir.join(SYNCED))?;
+    file.write_all_at(&rocks.latest_sequence_number().to_le_bytes(), 0)?;
+    file.sync_all()?;
+    File::open(dir)?.sync_all()?;
+    Ok(file)
 }
 
 /// Checks for free space by writing a file and deleting it. Unlike the free space of the file system, this also finds
@@ -274,18 +316,18 @@ fn check_free_space(dir: &Path) -> Result<(), OpenError> {
     })
 }
 
-fn open_rocks(path: &Path, existing: Existence) -> Result<DB, rocksdb::Error> {
+fn open_rocks(path: &Path, mode: OpenMode) -> Result<DB, rocksdb::Error> {
     // By default RocksDB allocates 9 MiB in advance, so that a nearly full disk has no space for the start.
     let mut options = Options::default().get_options_from_string("allow_fallocate=false")?;
-    let create = matches!(existing, Existence::MustNot);
+    let create = mode == OpenMode::Create;
     options.create_if_missing(create);
     options.create_missing_column_families(create);
     options.set_error_if_exists(create);
     options.set_paranoid_checks(true);
-    // A crash can leave a torn record at the end, which was never acknowledged. A bad record before the end is
-    // corruption. RocksDB's default would silently restore the state before it, and the voter would have forgotten a
-    // vote.
-    options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
+    options.set_wal_recovery_mode(match mode {
+        OpenMode::Create | OpenMode::Strict => DBRecoveryMode::TolerateCorruptedTailRecords,
+        OpenMode::Inspect | OpenMode::DiscardBadEnd => DBRecoveryMode::PointInTime,
+    });
     options.set_max_total_wal_size(WAL_BYTES_MAX);
     options.set_max_open_files(64);
     options.set_max_background_jobs(2);
@@ -302,7 +344,11 @@ fn open_rocks(path: &Path, existing: Existence) -> Result<DB, rocksdb::Error> {
         family.set_block_based_table_factory(&tables);
         ColumnFamilyDescriptor::new(name, family)
     });
-    DB::open_cf_descriptors(&options, path, families)
+    if mode == OpenMode::Inspect {
+        DB::open_cf_descriptors_read_only(&options, path, families, false)
+    } else {
+        DB::open_cf_descriptors(&options, path, families)
+    }
 }
 
 /// Creates the database at `path`, with the voter's id. It is created under another name first, so that `path` is
@@ -314,7 +360,7 @@ fn create(dir: &Path, path: &Path, id: VoterId) -> Result<(), OpenError> {
         fs::remove_dir_all(&unfinished).map_err(fail)?;
     }
     check_free_space(dir)?;
-    let rocks = open_rocks(&unfinished, Existence::MustNot).map_err(|e| classify(dir, e))?;
+    let rocks = open_rocks(&unfinished, OpenMode::Create).map_err(|e| classify(dir, e))?;
     let mut batch = WriteBatch::default();
     batch.put_cf(meta(&rocks), KEY_FORMAT, [FORMAT]);
     batch.put_cf(meta(&rocks), KEY_ID, id.0.to_le_bytes());

@@ -23,7 +23,7 @@ pub(crate) const SNAPSHOT_BYTES_MAX: usize = 96 << 20;
 /// Bytes of a snapshot in one message.
 const CHUNK_BYTES: usize = 256 << 10;
 /// Timeout of a connection. It is longer than the timeout of any call.
-const CHANNEL_TIMEOUT: Duration = Duration::from_secs(60);
+const CHANNEL_TIMEOUT: Duration = Duration::from_millis(crate::node::SNAPSHOT_TIMEOUT_MS);
 /// Maximum number of addresses with open connections. Above it, all connections are closed and opened again on demand.
 const PEERS_MAX: usize = 64;
 

@@ -1,5 +1,6 @@
 //! Changes the voters while the group runs, and confirms leadership before a leader decides anything.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -21,6 +22,16 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a follower may take to become the leader.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A follower that has not responded for this long, four heartbeats, does not get the leadership.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// Selects a follower by its id, its last index and the time since its last response. A dead follower can still have all
+/// entries, and a transfer to it would leave the group without a leader.
+fn next_leader(followers: impl Iterator<Item = (u64, u64, Duration)>) -> Option<u64> {
+    let responding = followers.filter(|(.., silence)| *silence < SILENCE_MAX);
+    responding.max_by_key(|(_, index, silence)| (*index, Reverse(*silence))).map(|(id, ..)| id)
+}
 
 type Changes = openraft::ChangeMembers<u64, VoterRecord>;
 
@@ -191,8 +202,11 @@ impl RaftNode {
         let voters: BTreeSet<u64> =
             self.metrics().voters.into_iter().filter(is_eligible).map(|peer| peer.id.0).collect();
         let replicated = metrics.replication.into_iter().flatten();
-        let followers = replicated.filter(|(id, last)| *id != self.id.0 && voters.contains(id) && last.is_some());
-        let Some((next, _)) = followers.max_by_key(|(_, last)| last.map(|log_id| log_id.index)) else { return };
+        let followers = replicated.filter(|(id, _)| *id != self.id.0 && voters.contains(id));
+        let responses = metrics.heartbeat.unwrap_or_default();
+        let silence = |id| Some(responses.get(&id).copied()??.elapsed());
+        let followers = followers.filter_map(|(id, last)| Some((id, last?.index, silence(id)?)));
+        let Some(next) = next_leader(followers) else { return };
         let raft = self.raft.clone();
         let transferred = self.on_own_threads(async move {
             raft.trigger().transfer_leader(next).await.map_err(|e| e.to_string())?;

@@ -5,6 +5,7 @@ use protowire::{Content, Fields, Malformed};
 use storage::{Appender, RejectReason, SampleSource};
 
 use crate::histogram;
+use crate::words::{invalid_exemplar, labels_in_words};
 
 /// A decompressed request. It is decoded while it is read.
 #[derive(Clone, Copy)]
@@ -135,7 +136,9 @@ impl<'a> Series<'a> {
                 put_text(out, value);
             }
         };
-        let Some(id) = appender.packed_series(pack, check_labels, count) else { return Ok(()) };
+        let in_words = || labels_in_words(labels.iter().copied());
+        let check = |packed: &[u8]| check_labels(packed, in_words);
+        let Some(id) = appender.packed_series(pack, check, count) else { return Ok(()) };
         for (t, v) in &self.samples {
             appender.sample(id, *t, *v);
         }
@@ -143,7 +146,7 @@ impl<'a> Series<'a> {
             let (t, value) = histogram::read(bytes)?;
             appender.histogram(id, t, value);
         }
-        self.exemplars.iter().try_for_each(|e| give_exemplar(e, id, appender))
+        self.exemplars.iter().try_for_each(|e| give_exemplar(e, id, in_words, appender))
     }
 }
 
@@ -193,10 +196,12 @@ pub(crate) fn put_text(out: &mut Vec<u8>, text: &[u8]) {
 }
 
 /// Validates the labels of a new series. [`Series::normalise`] has sorted them.
-fn check_labels(packed: &[u8]) -> Result<(), String> {
-    let labels = PackedLabels::check(packed).ok_or("labels are empty, duplicated or not UTF-8")?.to_labels();
-    if labels.get(METRIC_NAME).is_none() {
-        return Err(format!("labels without a metric name: {labels}"));
+fn check_labels(packed: &[u8], in_words: impl Fn() -> String) -> Result<(), String> {
+    let Some(labels) = PackedLabels::check(packed) else {
+        return Err(format!("labels are empty, duplicated or not UTF-8: {}", in_words()));
+    };
+    if labels.to_labels().get(METRIC_NAME).is_none() {
+        return Err(format!("labels without a metric name: {}", in_words()));
     }
     Ok(())
 }
@@ -239,7 +244,12 @@ fn read_exemplar(bytes: &[u8]) -> Result<RawExemplar<'_>, Malformed> {
 /// Maximum number of characters in the labels of an exemplar, from OpenMetrics.
 pub(crate) const EXEMPLAR_LABEL_CHARS_MAX: usize = 128;
 
-fn give_exemplar(bytes: &[u8], id: SeriesId, appender: &mut impl Appender) -> Result<(), Malformed> {
+fn give_exemplar(
+    bytes: &[u8],
+    id: SeriesId,
+    in_words: impl Fn() -> String,
+    appender: &mut impl Appender,
+) -> Result<(), Malformed> {
     let (labels, t, v) = read_exemplar(bytes)?;
     let texts: Result<Vec<_>, _> = labels
         .iter()
@@ -249,8 +259,7 @@ fn give_exemplar(bytes: &[u8], id: SeriesId, appender: &mut impl Appender) -> Re
         |texts: &Vec<(&str, &str)>| texts.iter().map(|(n, v)| n.chars().count() + v.chars().count()).sum::<usize>();
     match texts.ok().filter(|t| chars(t) <= EXEMPLAR_LABEL_CHARS_MAX).and_then(Labels::from_pairs) {
         Some(labels) => appender.exemplar(id, t, v, &labels),
-        None => appender
-            .reject(RejectReason::InvalidExemplar, 0, || "labels of an exemplar are too long or invalid".to_owned()),
+        None => appender.reject(RejectReason::InvalidExemplar, 0, || invalid_exemplar(&in_words())),
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ mod snappy;
 #[cfg(test)]
 mod testing;
 pub mod v2;
+mod words;
 
 pub use decode::{DecodedCounts, WriteRequest};
 pub use encode::{SentItem, SentValue, encode_metadata, encode_v1, encode_v2, put_histogram};

@@ -199,7 +199,9 @@ impl<'a> Request<'a> {
     }
 
     fn metadata(&self, (metric_type, help, unit): (MetricType, u64, u64)) -> Metadata {
-        let text = |at| self.symbols.get(at).map(|symbol| symbol.to_text()).unwrap_or_default();
+        let text = |at| {
+            self.symbols.get(at).map(|symbol| String::from_utf8_lossy(symbol.bytes()).into_owned()).unwrap_or_default()
+        };
         Metadata { metric_type, help: text(help), unit: text(unit) }
     }
 }

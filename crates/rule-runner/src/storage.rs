@@ -210,7 +210,8 @@ impl Storage for EvaluatorStorage {
             let mut rejected = Vec::with_capacity(writes.len());
             for write in writes {
                 let outcome = self.write_all(std::slice::from_ref(write)).await?;
-                let errors = outcome.rejections.into_iter().map(|r| RejectedSample { sample: None, error: r.example });
+                let errors =
+                    outcome.rejections.into_iter().map(|r| RejectedSample { sample: None, error: r.describe() });
                 rejected.push(errors.collect());
             }
             Ok(rejected)

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use httpclient::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, Inflate, Method};
+use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, Inflate, Method, Progress, RequestBody};
 use tokio::runtime::Runtime;
 
 use crate::Error;
 
-/// How long a server may send nothing. It collects all series of a request before it sends the first.
+/// How long a server may neither send nor read anything. It collects all series of a request before it sends the first.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
 /// Maximum number of characters of a server's text that an error shows.
 const SHOWN_MAX: usize = 500;
@@ -103,7 +103,10 @@ impl Connection {
         let url = httpclient::without_password(&endpoint.url);
         let mut all = self.headers.clone();
         all.extend(headers);
-        let inner = self.wait(&url, self.client.send(method, &endpoint.with_query(query), &all, body))??;
+        let progress = Progress::start();
+        let body = RequestBody::new([body]).with_progress(&progress);
+        let inner =
+            self.wait(&url, &progress, self.client.upload(method, &endpoint.with_query(query), &all, body))??;
         self.has_responded.store(true, Ordering::Relaxed);
         let status = inner.status();
         let mut response = Response { connection: self, url, inner };
@@ -119,9 +122,9 @@ impl Connection {
         self.has_responded.load(Ordering::Relaxed)
     }
 
-    fn wait<T>(&self, url: &str, work: impl Future<Output = T>) -> Result<T, Error> {
-        let timed = self.block_on(async { tokio::time::timeout(SILENCE_MAX, work).await });
-        timed.map_err(|_| Error::Timeout { url: url.to_owned(), after: SILENCE_MAX })
+    fn wait<T>(&self, url: &str, progress: &Progress, work: impl Future<Output = T>) -> Result<T, Error> {
+        let done = self.block_on(progress.unless_stalled(SILENCE_MAX, work));
+        done.ok_or_else(|| Error::Timeout { url: url.to_owned(), after: SILENCE_MAX })
     }
 }
 
@@ -138,7 +141,7 @@ impl Response<'_> {
 
     /// The next piece of the body, as the server sent it; `None` at the end.
     pub fn chunk(&mut self) -> Result<Option<Bytes>, Error> {
-        let piece = self.connection.wait(&self.url, self.inner.chunk())?;
+        let piece = self.connection.wait(&self.url, &Progress::start(), self.inner.chunk())?;
         piece.map_err(|source| Error::Body { url: self.url.clone(), source })
     }
 

@@ -227,9 +227,9 @@ pub fn with_retries<T>(progress: &TransferProgress, mut attempt: impl FnMut() ->
 
 fn is_transient(error: &Error) -> bool {
     match error {
-        Error::Send(FetchError::Send { .. }) | Error::Body { .. } | Error::Rejected { status: 429 | 502..=504, .. } => {
-            true
-        }
+        Error::Send(FetchError::Send { .. })
+        | Error::Body { .. }
+        | Error::Rejected { status: 408 | 429 | 502..=504, .. } => true,
         // A server that restarts forgets its unfinished uploads.
         Error::Rejected { status: 404, url, .. } => !url.ends_with("/start"),
         _ => false,

@@ -146,6 +146,11 @@ impl BodyReader {
         BodyReader { body, bytes_left: bytes_max, deadline, stall_timeout: timeout.stall_timeout() }
     }
 
+    /// Replaces the time for the whole body. The time for which it may stall stays.
+    pub fn within(self, timeout: Duration) -> BodyReader {
+        BodyReader { deadline: Instant::now() + timeout, ..self }
+    }
+
     /// `None` at the end of the body.
     pub async fn next_part(&mut self) -> Result<Option<Bytes>, BodyError> {
         let deadline = self.deadline.min(Instant::now() + self.stall_timeout);

@@ -36,9 +36,8 @@ use crate::stall::Stall;
 use crate::throttle::Throttle;
 use crate::{LoginStatus, RequestClient, TokenChecker, Web, bind};
 
-/// Largest accepted HTTP/2 frame. A batch of samples takes one or two of them, instead of a dozen of the default 16
-/// KiB.
-const FRAME_BYTES_MAX: u32 = 256 << 10;
+/// Maximum size of the head of an HTTP/2 request: the longest URL that hyper accepts, and 16 KiB of headers.
+const HEAD_BYTES_MAX: u32 = (64 + 16) << 10;
 
 /// Most responses to the reads of a dashboard fit into this.
 const CORKED_BYTES: usize = 32 << 10;
@@ -66,13 +65,21 @@ pub struct Limits {
     pub cancelled_requests_max: usize,
     /// Open requests on one HTTP/2 connection. Further ones wait in the client.
     pub streams_max: u32,
+    /// Largest accepted HTTP/2 frame. Only a whole frame counts as progress, so a slow link needs small ones.
+    pub frame_bytes_max: u32,
 }
 
 impl Limits {
     /// For the gRPC port. Nodes cancel many calls to a busy node. The 512 calls that one service admits must leave streams
-    /// for the other services.
+    /// for the other services. A batch of samples takes one or two large frames, instead of a dozen.
     pub fn between_nodes() -> Limits {
-        Limits { connections_max: 4096, cancelled_requests_max: 4096, streams_max: 1000, ..Limits::default() }
+        Limits {
+            connections_max: 4096,
+            cancelled_requests_max: 4096,
+            streams_max: 1000,
+            frame_bytes_max: 256 << 10,
+            ..Limits::default()
+        }
     }
 }
 
@@ -84,6 +91,7 @@ impl Default for Limits {
             drain_timeout: Duration::from_secs(10),
             cancelled_requests_max: 20,
             streams_max: 200,
+            frame_bytes_max: 16 << 10,
         }
     }
 }
@@ -322,7 +330,7 @@ impl Connection {
         mut draining: watch::Receiver<bool>,
     ) {
         let peer = self.peer;
-        let Limits { read_timeout, cancelled_requests_max, streams_max, .. } = self.settings.limits;
+        let Limits { read_timeout, cancelled_requests_max, streams_max, frame_bytes_max, .. } = self.settings.limits;
         let this = self.clone();
         let Connection { slot, expired, .. } = &*this;
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
@@ -336,11 +344,13 @@ impl Connection {
         builder
             .http2()
             .timer(TokioTimer::new())
-            .max_frame_size(FRAME_BYTES_MAX)
+            .max_frame_size(frame_bytes_max)
             .max_concurrent_streams(streams_max)
             .max_pending_accept_reset_streams(cancelled_requests_max)
-            .keep_alive_interval(PING_INTERVAL)
-            .keep_alive_timeout(PING_TIMEOUT);
+            .max_header_list_size(HEAD_BYTES_MAX)
+            // A client cannot respond to a ping in the middle of a head, so pings also limit the time for that.
+            .keep_alive_interval(PING_INTERVAL.min(read_timeout))
+            .keep_alive_timeout(PING_TIMEOUT.min(read_timeout));
         let stream = Corked::new(stream, this.settings.corked_bytes);
         let stream = TokioIo::new(EscapedStream::new(stream, read_timeout));
         let mut connection = pin!(builder.serve_connection_with_upgrades(stream, service).into_owned());

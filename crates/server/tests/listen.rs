@@ -27,10 +27,10 @@ async fn response_to(sent: &str) -> String {
     tokio::spawn(server.serve(Router::new().route("/read", post(read)), stopped));
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(sent.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    let read = tokio::time::timeout(Duration::from_secs(60), stream.read_to_string(&mut response));
+    let mut response = Vec::new();
+    let read = tokio::time::timeout(Duration::from_secs(25), stream.read_to_end(&mut response));
     read.await.expect("the server closes the connection").unwrap();
-    response
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 #[tokio::test]
@@ -41,6 +41,17 @@ async fn a_connection_without_a_request_is_closed() {
 #[tokio::test]
 async fn a_connection_with_an_incomplete_head_is_closed() {
     assert_eq!(response_to("GET / HTTP/1.1\r\nHost").await, "");
+    // The preface, empty settings, and the start of a frame with headers.
+    response_to("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x0d\x01\x05\0\0\0\x01").await;
+}
+
+#[tokio::test]
+async fn http2_accepts_urls_as_long_as_http1() {
+    let (address, _stop) = small_server(Duration::from_secs(60), &Process::default()).await;
+    let config = config::HttpClientConfig::parse("{}", "").unwrap();
+    let client = httpclient::Client::new(&config, &httpclient::EnvironmentProxy::default(), "test").unwrap().for_grpc();
+    let url = format!("http://{address}/-/healthy?a={}", "a".repeat(65_000));
+    assert_eq!(client.get(&url, &httpclient::HeaderMap::new()).await.unwrap().status(), 200);
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! The result of appending samples.
 
-use model::SeriesId;
+use model::{Labels, SeriesId};
 
 /// The cause of an error. It determines HTTP status, gRPC code and whether a retry is useful.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +61,28 @@ pub struct Rejection {
     pub sample_count: u64,
     /// A description of one of the samples.
     pub example: String,
+    /// The series of that sample, unless `example` names it.
+    pub series: Option<Labels>,
+}
+
+impl Rejection {
+    /// A rejection without a series.
+    pub fn new(reason: RejectReason, sample_count: u64, example: String) -> Rejection {
+        Rejection { reason, sample_count, example, series: None }
+    }
+
+    /// Adds the series to a message, in Prometheus' words.
+    pub fn with_series(&self, message: &str) -> String {
+        match &self.series {
+            Some(labels) => format!("{message} for series {}", limits::quote(&labels.to_string())),
+            None => message.to_owned(),
+        }
+    }
+
+    /// The example with its series.
+    pub fn describe(&self) -> String {
+        self.with_series(&self.example)
+    }
 }
 
 /// The result of an append.

@@ -66,7 +66,7 @@ impl ClosedRangeSamples {
         } else {
             format!("out of bounds: the time range before {until} is closed")
         };
-        Rejection { reason: RejectReason::Closed, sample_count: self.sample_count, example }
+        Rejection::new(RejectReason::Closed, self.sample_count, example)
     }
 }
 

@@ -92,6 +92,7 @@ pub(crate) struct SampleSink<'a> {
     seen: SeenSeries,
     finished: Vec<EncodedBatch>,
     rejections: BTreeMap<RejectReason, Rejection>,
+    examples: BTreeMap<RejectReason, SeriesId>,
     exemplar_count: u64,
     /// The input of the series hash: the tenant, then packed labels.
     scratch: Vec<u8>,
@@ -123,6 +124,8 @@ pub(crate) struct EncodedBatch {
 pub(crate) struct EncodedRequest {
     pub(crate) batches: Vec<EncodedBatch>,
     pub(crate) rejections: Vec<Rejection>,
+    /// The series of the examples in `rejections`, where these do not name it.
+    pub(crate) examples: BTreeMap<RejectReason, SeriesId>,
     pub(crate) exemplar_count: u64,
     /// How many of the requested definitions the source did not have.
     pub(crate) undefined: usize,
@@ -244,8 +247,7 @@ impl Appender for SampleSink<'_> {
             SampleValue::FloatHistogram(h) => h.normalize(),
         };
         if let Err(why) = valid {
-            self.note_rejected_sample(id);
-            self.reject(RejectReason::InvalidHistogram, 1, || why.to_string());
+            self.reject_sample(id, RejectReason::InvalidHistogram, || why.to_string());
             return;
         }
         if stale && self.is_late(id, timestamp, true) {
@@ -254,8 +256,7 @@ impl Appender for SampleSink<'_> {
         let bytes = histogram_bytes_max(&value);
         if bytes > HISTOGRAM_BYTES_MAX {
             let why = || format!("a histogram of {bytes} bytes is longer than {HISTOGRAM_BYTES_MAX}");
-            self.note_rejected_sample(id);
-            self.reject(RejectReason::InvalidHistogram, 1, why);
+            self.reject_sample(id, RejectReason::InvalidHistogram, why);
             return;
         }
         let (slot, partition) = self.prepare_batch(id, timestamp);
@@ -295,7 +296,7 @@ impl Appender for SampleSink<'_> {
 
     fn reject(&mut self, reason: RejectReason, sample_count: u64, example: impl FnOnce() -> String) {
         let entry = self.rejections.entry(reason);
-        entry.or_insert_with(|| Rejection { reason, sample_count: 0, example: example() }).sample_count += sample_count;
+        entry.or_insert_with(|| Rejection::new(reason, 0, example())).sample_count += sample_count;
     }
 }
 
@@ -324,6 +325,7 @@ impl<'a> SampleSink<'a> {
             seen,
             finished: Vec::new(),
             rejections: BTreeMap::new(),
+            examples: BTreeMap::new(),
             exemplar_count: 0,
             tenant_bytes: scratch.len(),
             scratch,
@@ -388,6 +390,9 @@ impl<'a> SampleSink<'a> {
     fn admit_unknown(&mut self, id: SeriesId, sample_count: u64) -> Option<SeriesId> {
         let packed_bytes = self.scratch.len() - self.tenant_bytes;
         if packed_bytes > LABELS_BYTES_MAX {
+            if !self.rejections.contains_key(&RejectReason::InvalidLabels) {
+                self.examples.insert(RejectReason::InvalidLabels, id);
+            }
             let why = || format!("labels of {packed_bytes} bytes are longer than {LABELS_BYTES_MAX}");
             self.reject(RejectReason::InvalidLabels, sample_count, why);
             return None;
@@ -428,17 +433,25 @@ impl<'a> SampleSink<'a> {
     }
 
     #[cold]
-    fn reject_time(&mut self, id: SeriesId, timestamp: i64) {
+    fn reject_sample(&mut self, id: SeriesId, reason: RejectReason, example: impl FnOnce() -> String) {
         self.note_rejected_sample(id);
+        self.examples.entry(reason).or_insert(id);
+        self.reject(reason, 1, example);
+    }
+
+    #[cold]
+    fn reject_time(&mut self, id: SeriesId, timestamp: i64) {
         let AcceptedRange { oldest, newest } = self.admission;
         let at = TimestampMs(timestamp);
         let date = model::date::format;
         if timestamp < oldest.0 {
-            self.reject(RejectReason::TooOld, 1, || format!("sample at {} is older than {}", date(at), date(oldest)));
+            self.reject_sample(id, RejectReason::TooOld, || {
+                format!("sample at {} is older than {}", date(at), date(oldest))
+            });
         } else {
             let why =
                 || format!("sample at {} is more than 10 minutes ahead of the clock, after {}", date(at), date(newest));
-            self.reject(RejectReason::TooFarInFuture, 1, why);
+            self.reject_sample(id, RejectReason::TooFarInFuture, why);
         }
     }
 
@@ -483,6 +496,7 @@ impl<'a> SampleSink<'a> {
         let encoded = EncodedRequest {
             batches: self.finished,
             rejections: self.rejections.into_values().collect(),
+            examples: self.examples,
             exemplar_count: self.exemplar_count,
             undefined: if let EncodePass::DefinitionsOnly(wanted, _) = &self.pass { wanted.len() } else { 0 },
             in_order_only: self.in_order_only,

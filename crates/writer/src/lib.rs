@@ -14,6 +14,7 @@
 mod backlog;
 mod delivery;
 mod encode;
+mod examples;
 mod known;
 mod late;
 mod metrics;

@@ -1,17 +1,19 @@
-//! Reports samples that are rejected for their timestamp. Their senders do not retry them, and often report nothing.
+//! Reports rejected samples. Their senders do not retry them, and often report nothing.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use health::{Advice, Problem, ProblemName, ProblemRegistry};
-use model::{DurationMs, Labels, Metadata, PackedLabels, SampleValue, SeriesId, TenantId, TimestampMs};
+use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
-use storage::{Appender, RejectReason, Rejection, SampleSource};
+use storage::{RejectReason, Rejection, SampleSource};
+
+use crate::examples::oldest_sample;
 
 /// How long a problem stays listed. Longer than usual scrape intervals, so that the problem lasts while a sender
 /// continues.
 const LISTED_FOR: DurationMs = DurationMs::mins(2);
-/// A report reads the request again, so each reason gets at most one in this time.
+/// Each reason gets at most one report in this time.
 const REPORT_INTERVAL: DurationMs = DurationMs::secs(10);
 /// The suggested import starts this much before the oldest rejected sample. Other requests of a backlog, also at other
 /// nodes, may have begun earlier. An import stores nothing twice.
@@ -44,25 +46,33 @@ impl RejectionReports {
         origin: &RejectedRequest<'_, S>,
         now: TimestampMs,
     ) {
-        for Rejection { reason, example, .. } in rejections {
+        for rejection in rejections {
+            let Rejection { reason, example, series, .. } = rejection;
             let why = match reason {
-                RejectReason::TooOld => "are too old",
-                RejectReason::Closed => "belong to a time whose block is written",
-                RejectReason::TooFarInFuture => "are in the future",
-                _ => continue,
+                RejectReason::TooOld => Some("are too old"),
+                RejectReason::Closed => Some("belong to a time whose block is written"),
+                RejectReason::TooFarInFuture => Some("are in the future"),
+                _ => None,
             };
-            if self.is_due(*reason, now) {
-                let outlier = origin.outlier(*reason);
-                let named = origin.describe(outlier.as_ref().map(|(_, labels)| labels));
-                let description = format!("Samples are rejected and lost because they {why}: {example}.{named}");
-                let advice =
-                    match outlier.filter(|_| *reason != RejectReason::TooFarInFuture && origin.sender.is_some()) {
-                        Some((oldest, _)) => self.advise_import(origin.tenant, TimestampMs(oldest), now),
-                        None => "Correct the clock on the sender or on this node.".into(),
-                    };
-                let problem = Problem::warning(ProblemName::SamplesRejected, reason.as_str(), description, advice);
-                self.health.report(problem, now, LISTED_FOR);
+            if (why.is_none() && origin.sender.is_none()) || !self.is_due(*reason, now) {
+                continue;
             }
+            // Scrapes and rules log their own rejections.
+            if let Some(sender) = origin.sender {
+                let (reason, example) = (reason.as_str(), rejection.describe());
+                tracing::warn!(%sender, tenant = %origin.tenant, reason, example, "samples rejected");
+            }
+            let Some(why) = why else { continue };
+            let named = origin.describe(series.as_ref());
+            let description = format!("Samples are rejected and lost because they {why}: {example}.{named}");
+            let is_backlog = *reason != RejectReason::TooFarInFuture && origin.sender.is_some();
+            let oldest = is_backlog.then(|| oldest_sample(origin.tenant, origin.source, TimestampMs(i64::MIN)));
+            let advice = match oldest.flatten() {
+                Some((oldest, _)) => self.advise_import(origin.tenant, oldest, now),
+                None => "Correct the clock on the sender or on this node.".into(),
+            };
+            let problem = Problem::warning(ProblemName::SamplesRejected, reason.as_str(), description, advice);
+            self.health.report(problem, now, LISTED_FOR);
         }
     }
 
@@ -99,13 +109,6 @@ impl RejectionReports {
 }
 
 impl<S: SampleSource + ?Sized> RejectedRequest<'_, S> {
-    /// The time and the series of the sample that is furthest out.
-    fn outlier(&self, reason: RejectReason) -> Option<(i64, Labels)> {
-        let mut finder =
-            OutlierFinder { seeks_newest: reason == RejectReason::TooFarInFuture, current: None, found: None };
-        self.source.walk(&mut finder).ok().and(finder.found)
-    }
-
     /// Sentences that name the sender, the tenant, the job and a series, as far as they are known.
     fn describe(&self, series: Option<&Labels>) -> String {
         let mut text = String::new();
@@ -121,67 +124,6 @@ impl<S: SampleSource + ?Sized> RejectedRequest<'_, S> {
         }
         text
     }
-}
-
-/// Finds the series with the oldest or the newest sample.
-struct OutlierFinder {
-    seeks_newest: bool,
-    current: Option<Labels>,
-    found: Option<(i64, Labels)>,
-}
-
-impl Appender for OutlierFinder {
-    fn begin_unit(&mut self, _: usize) {}
-
-    fn last_written_at(&mut self, _: Option<u64>) {}
-
-    fn series(&mut self, labels: &Labels, _: u64) -> Option<SeriesId> {
-        self.current = Some(labels.clone());
-        Some(SeriesId::from_packed(labels.as_packed()))
-    }
-
-    fn packed_series(
-        &mut self,
-        write_packed: impl FnOnce(&mut Vec<u8>),
-        check: impl FnOnce(&[u8]) -> Result<(), String>,
-        sample_count: u64,
-    ) -> Option<SeriesId> {
-        let mut packed = Vec::new();
-        write_packed(&mut packed);
-        check(&packed).ok()?;
-        self.series(&PackedLabels::check(&packed)?.to_labels(), sample_count)
-    }
-
-    fn known_series(&mut self, id: SeriesId, labels: impl FnOnce() -> Option<Labels>, _: u64) -> Option<SeriesId> {
-        self.current = Some(labels()?);
-        Some(id)
-    }
-
-    fn remembered_series(
-        &mut self,
-        id: SeriesId,
-        labels: impl FnOnce() -> Option<Labels>,
-        count: u64,
-    ) -> Option<SeriesId> {
-        self.known_series(id, labels, count)
-    }
-
-    fn sample(&mut self, _: SeriesId, timestamp: i64, _: f64) {
-        let is_further = |(at, _): &(i64, Labels)| if self.seeks_newest { timestamp > *at } else { timestamp < *at };
-        if self.found.as_ref().is_none_or(is_further) {
-            self.found = self.current.clone().map(|labels| (timestamp, labels));
-        }
-    }
-
-    fn histogram(&mut self, id: SeriesId, timestamp: i64, _: SampleValue) {
-        self.sample(id, timestamp, 0.0);
-    }
-
-    fn exemplar(&mut self, _: SeriesId, _: i64, _: f64, _: &Labels) {}
-
-    fn metadata(&mut self, _: &str, _: &Metadata) {}
-
-    fn reject(&mut self, _: RejectReason, _: u64, _: impl FnOnce() -> String) {}
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ use tokio::time::MissedTickBehavior;
 use crate::backlog::WriterBacklog;
 use crate::delivery::{NotDelivered, WriteDelivery, parse};
 use crate::encode::{AcceptedRange, EncodePass, EncodedBatch, EncodedRequest, SampleSink, SinkBuffers};
+use crate::examples;
 use crate::known::KNOWN_SERIES_BYTES;
 use crate::known::WhenFull;
 use crate::late::{self, LateSamples};
@@ -343,6 +344,10 @@ impl Writer {
             loop {
                 let step = self.next_step(&mut left);
                 if step.is_empty() {
+                    // A scrape that meets a series limit names its own series.
+                    let limited = outcome.limited_series.first().filter(|_| matches!(origin, Origin::Sender(_)));
+                    encoded.examples.extend(limited.map(|id| (RejectReason::SeriesLimit, *id)));
+                    examples::name_series(&mut outcome.rejections, encoded.examples, tenant, source, admission.oldest);
                     return Ok(outcome);
                 }
                 // A request waits only once.
@@ -481,7 +486,7 @@ fn add_limited(outcome: &mut AppendOutcome, (limited, sample_count): (LimitedSer
     let reason = RejectReason::SeriesLimit;
     match outcome.rejections.iter_mut().find(|rejection| rejection.reason == reason) {
         Some(rejection) => rejection.sample_count += sample_count,
-        None => outcome.rejections.push(Rejection { reason, sample_count, example: limited.why }),
+        None => outcome.rejections.push(Rejection::new(reason, sample_count, limited.why)),
     }
 }
 

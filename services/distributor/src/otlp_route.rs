@@ -135,6 +135,9 @@ impl OtlpReceiver {
         if let Some(error) = report.errors.first() {
             distributor.tenancy.writes.record_rejected(&tenant.id, &client, "untranslatable", error);
         }
+        if let Some(series) = &report.late_series {
+            self.log(&tenant.id, &client, &limits::quote(&format!("a delta is out of order for series {series}")));
+        }
         let mut lines = report.errors;
         let status = match rejections_text(WriteMessage::V2, &outcome) {
             Some(rejections) => {
@@ -174,6 +177,11 @@ impl OtlpReceiver {
             now,
             LISTED_FOR,
         );
+        self.log(tenant, client, reason);
+    }
+
+    fn log(&self, tenant: &TenantId, client: &RequestClient, reason: &str) {
+        let now = clock::now();
         let mut logged = self.logged.lock();
         logged.retain(|_, at| (DurationMs::ZERO..LOG_INTERVAL).contains(&(now - *at)));
         if !logged.contains_key(tenant) {

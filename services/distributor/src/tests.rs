@@ -177,18 +177,46 @@ async fn the_status_says_whether_to_retry() {
 async fn what_is_rejected_for_good_is_told_in_prometheus_words() {
     let taking = distributor(ACCEPTED);
     for (offsets, expected) in
-        [(&[-4 * HOUR][..], "out of bounds\n"), (&[HOUR], "out of bounds: timestamp is too far in the future\n")]
+        [(&[-4 * HOUR][..], "out of bounds"), (&[HOUR], "out of bounds: timestamp is too far in the future")]
     {
-        assert_eq!(post(&taking, request(offsets)).await, (400, None, expected.to_owned()), "{offsets:?}");
+        let expected = format!("{expected} for series {{__name__=\"m\"}}\n");
+        assert_eq!(post(&taking, request(offsets)).await, (400, None, expected), "{offsets:?}");
     }
     // If some samples are stored, the text says how many.
     let (status, _, text) = post(&taking, request(&[-4 * HOUR, 0, -5 * HOUR, HOUR])).await;
     assert_eq!(status, 400);
     let parts: Vec<&str> = text.split("; ").collect();
     assert!(parts[0].starts_with("out of bounds: 2 samples refused: sample at 20"), "{text}");
-    assert!(parts[0].contains("Z is older than 20") && parts[0].ends_with('Z'), "times are dates: {text}");
+    assert!(parts[0].contains("Z is older than 20") && parts[0].contains("Z for series {"), "times are dates: {text}");
     assert!(parts[1].starts_with("out of bounds: timestamp is too far in the future: 1 samples refused: "), "{text}");
     assert!(parts[1].ends_with(" (1 samples of the request are stored)\n"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_reason_for_a_rejection_names_a_series() {
+    fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
+        [&[number << 3 | 2, bytes.len() as u8 | 0x80, (bytes.len() >> 7) as u8], bytes].concat()
+    }
+    let label = |name: &str, value: &[u8]| field(1, &[field(1, name.as_bytes()), field(2, value)].concat());
+    let good = snap::raw::Decoder::new().decompress_vec(&request(&[0])).unwrap();
+    let (sample, time) = (&good[17..], &good[29..]);
+    // A count of 9, and no buckets.
+    let histogram = field(4, &[b"\x08\x09\x78", time].concat());
+    let exemplar = field(3, &label("trace", &[b'a'; 200]));
+    for (reason, rest) in [
+        ("invalid_histogram", histogram),
+        ("invalid_exemplar", [sample, &exemplar].concat()),
+        ("invalid_labels", [&label("a", b"\xff"), sample].concat()),
+    ] {
+        let distributor = distributor(ACCEPTED);
+        let message = [good.clone(), field(1, &[label("__name__", b"culprit"), rest].concat())].concat();
+        let (status, _, text) = post(&distributor, snap::raw::Encoder::new().compress_vec(&message).unwrap()).await;
+        assert_eq!((status == 400, text.contains("culprit")), (reason == "invalid_histogram", status == 400), "{text}");
+        let request = remote_write::WriteRequest::new(&message);
+        let outcome = distributor.writer.write(&model::TenantId::anonymous(), &request, clock::now()).await.unwrap();
+        let [rejection] = &outcome.rejections[..] else { panic!("{outcome:?}") };
+        assert!(rejection.reason.as_str() == reason && rejection.describe().contains("culprit"), "{rejection:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -196,7 +224,7 @@ async fn the_error_reports_a_range_that_was_closed_too_early() {
     // In the year 2100.
     let sealed = distributor(PushReply::Sealed(TimestampMs(4_102_444_800_000)));
     let text = "out of bounds: the time range before 2100-01-01T00:00:00Z was closed too early because the clock was ahead; samples are \
-                accepted again from 2100-01-01T00:00:00Z on\n";
+                accepted again from 2100-01-01T00:00:00Z on for series {__name__=\"m\"}\n";
     assert_eq!(post(&sealed, request(&[0])).await, (400, None, text.to_owned()));
 }
 
@@ -295,7 +323,12 @@ async fn a_response_to_2_0_reports_written_counts_and_rejections() {
     for (series, status, written, text) in [
         (&[(&[1, 2][..], &[0, -1][..])][..], 204, "2 0 0", ""),
         (&[(&[3, 4][..], &[0][..])][..], 400, "0 0 0", "invalid metric name or labels, got {job=\"a\"}\n"),
-        (&[(&[1, 2][..], &[HOUR][..])][..], 400, "0 0 0", "out of bounds: timestamp is too far in the future\n"),
+        (
+            &[(&[1, 2][..], &[HOUR][..])][..],
+            400,
+            "0 0 0",
+            "out of bounds: timestamp is too far in the future for series {__name__=\"m\"}\n",
+        ),
         (
             &[(&[1, 2][..], &[0][..]), (&[1, 9][..], &[0, 0][..])][..],
             400,

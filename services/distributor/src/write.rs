@@ -451,7 +451,7 @@ impl Distributor {
         self.states.charge(tenant, stored.outcome.stored_samples);
         writes.record_stored(&tenant.id, client, stored.outcome.stored_samples);
         for rejection in stored.outcome.rejections.iter().filter(|rejection| rejection.sample_count > 0) {
-            writes.record_rejected(&tenant.id, client, rejection.reason.as_str(), &rejection.example);
+            writes.record_rejected(&tenant.id, client, rejection.reason.as_str(), &rejection.describe());
         }
         Ok(stored)
     }
@@ -587,14 +587,14 @@ pub(crate) fn rejections_text(message: WriteMessage, outcome: &AppendOutcome) ->
     let reported: Vec<&Rejection> = outcome.rejections.iter().filter(is_reported).collect();
     let why = match reported.as_slice() {
         [] => return None,
-        // Nothing is stored, as in Prometheus. So the text is Prometheus', which tools may know.
+        // Nothing is stored, as in Prometheus. So the text begins with Prometheus', which tools may know.
         [first, more @ ..] if outcome.stored_samples == 0 && more.iter().all(|r| text_of(r) == text_of(first)) => {
-            text_of(first).to_owned()
+            first.with_series(text_of(first))
         }
         several => {
             let each = |r: &&Rejection| match text_of(r) {
-                same if same == r.example => format!("{} samples refused: {same}", r.sample_count),
-                words => format!("{words}: {} samples refused: {}", r.sample_count, r.example),
+                same if same == r.example => format!("{} samples refused: {}", r.sample_count, r.describe()),
+                words => format!("{words}: {} samples refused: {}", r.sample_count, r.describe()),
             };
             let all: Vec<String> = several.iter().map(each).collect();
             format!("{} ({} samples of the request are stored)", all.join("; "), outcome.stored_samples)

@@ -54,6 +54,8 @@ pub struct PullLimits {
     pub delay: Duration,
     /// Timeout of a call to a peer.
     pub timeout: Duration,
+    /// Timeout of a fetch, which transfers megabytes over a link that may be slow. Pings detect a dead peer sooner.
+    pub fetch_timeout: Duration,
     /// Maximum number of rounds in one pull. If the peer has more, the next pull continues.
     pub rounds_max: u32,
 }
@@ -64,6 +66,7 @@ impl Default for PullLimits {
             interval: Duration::from_secs(1),
             delay: Duration::from_millis(300),
             timeout: Duration::from_secs(10),
+            fetch_timeout: Duration::from_secs(300),
             rounds_max: 64,
         }
     }
@@ -472,7 +475,7 @@ impl Ingester {
         let is_second = !define.is_empty();
         debug!(replica = %peer, positions = positions.len(), define = define.len(), "fetching");
         let fetch = FetchRequest { group: self.group, positions: positions.clone(), define: to_define(define) };
-        let Some(fetched) = within(limits.timeout, member.fetch_known(fetch, self.head().clone())).await? else {
+        let Some(fetched) = within(limits.fetch_timeout, member.fetch_known(fetch, self.head().clone())).await? else {
             return Err(PullError::Incomplete);
         };
         self.check_capacity_for(fetched.definitions.iter().chain(&fetched.batches))?;

@@ -43,12 +43,7 @@ pub(crate) fn set_clock() {
 
 /// The proxies that environment variables name.
 pub(crate) fn proxies() -> EnvironmentProxy {
-    let value = |upper: &str, lower: &str| variable(upper).or_else(|| variable(lower)).unwrap_or_default();
-    EnvironmentProxy {
-        http: value("HTTP_PROXY", "http_proxy"),
-        https: value("HTTPS_PROXY", "https_proxy"),
-        no_proxy: value("NO_PROXY", "no_proxy"),
-    }
+    EnvironmentProxy::read(&variable)
 }
 
 /// The header `User-Agent` of all HTTP requests.

@@ -32,8 +32,13 @@ use tokio::net::TcpListener;
 const OLDEST: TimestampMs = TimestampMs(1_699_900_000_000);
 
 /// Intended differences, by the id of the case. Narthex never rolls back a request, accepts all samples within the
-/// window as in order, and keeps the larger of two values with the same timestamp.
-const DIFFERENCES: [(&str, Expected); 9] = [
+/// window as in order, and keeps the larger of two values with the same timestamp. Its errors name a series.
+const DIFFERENCES: [(&str, Expected); 14] = [
+    ("remote_write-006", Expected::NamesSeries(r#"{__name__="written", job="x"}"#)),
+    ("remote_write-007", Expected::NamesSeries(r#"{__name__="brand_new"}"#)),
+    ("remote_write-037", Expected::NamesSeries(r#"{__name__="written_hist"}"#)),
+    ("remote_write-038", Expected::NamesSeries(r#"{__name__="written_hist"}"#)),
+    ("remote_write-039", Expected::NamesSeries(r#"{__name__="written_hist"}"#)),
     // Two values with the same timestamp.
     ("remote_write-004", Expected::Accepted),
     // Out of order for Prometheus.
@@ -65,6 +70,8 @@ const DIFFERENCES: [(&str, Expected); 9] = [
 const X: &[(i64, &str)] = &[(1_700_002_200, "1"), (1_700_002_210, "9"), (1_700_002_230, "9"), (1_700_002_260, "3")];
 
 enum Expected {
+    /// Prometheus' error, followed by this series.
+    NamesSeries(&'static str),
     /// Status 204.
     Accepted,
     /// Status 204, and this number of stored samples.
@@ -141,6 +148,10 @@ fn expected(mut case: Value) -> Value {
     let id = case["id"].as_str().unwrap().to_owned();
     match DIFFERENCES.iter().find(|(differs, _)| *differs == id) {
         None => {}
+        Some((_, Expected::NamesSeries(series))) => {
+            let text = case["response"]["text"].as_str().unwrap().trim_end();
+            case["response"]["text"] = format!("{text} for series {series}\n").into();
+        }
         Some((_, Expected::Accepted)) => case["response"] = json!({ "status": 204, "headers": [], "text": "" }),
         Some((_, Expected::AcceptedV2(samples))) => {
             let headers = WRITTEN.map(|what| {

@@ -85,7 +85,7 @@ fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScr
         labels: labels.collect(),
         time: date::format(*at),
         error: error.as_deref().map(quote).or(write_error).unwrap_or_default(),
-        write_refusals: rejections.map(|one| quote(&format!("{}: {}", one.reason.as_str(), one.example))).collect(),
+        write_refusals: rejections.map(|one| quote(&format!("{}: {}", one.reason.as_str(), one.describe()))).collect(),
         ..NextScrape::default()
     };
     let Some(format) = scrape.format else { return response };

@@ -98,6 +98,41 @@ fn a_blackbox_exporter_probes_what_relabelling_names() -> Result<()> {
     server.stop()
 }
 
+#[test]
+fn each_of_500_dead_devices_behind_one_https_exporter_is_probed() -> Result<()> {
+    let Some(binary) = peer::find("BLACKBOX_EXPORTER")? else { return Ok(()) };
+    let folder = tempfile::tempdir()?;
+    let dir = folder.path().display();
+    // It never responds, so 400 probes are open at any time. Go's servers allow 250 on a connection.
+    let device = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+    let module = "modules: {slow: {prober: tcp, timeout: 8s, tcp: {query_response: [{expect: x}]}}}";
+    for (name, text) in [
+        ("cert", certified.cert.pem()),
+        ("key", certified.signing_key.serialize_pem()),
+        ("web.yml", "tls_server_config: {cert_file: cert, key_file: key}".to_owned()),
+        ("modules.yml", module.to_owned()),
+    ] {
+        std::fs::write(folder.path().join(name), text)?;
+    }
+    let address = harness::free_address()?;
+    let mut command = process::command(&binary);
+    command.args([format!("--config.file={dir}/modules.yml"), format!("--web.config.file={dir}/web.yml")]);
+    command.arg(format!("--web.listen-address={address}"));
+    let _exporter = Process::start(command, &folder.path().join("peer.log"))?;
+    let targets = Vec::from_iter((0..500).map(|n| format!("{{targets: ['{address}'], labels: {{n: '{n}'}}}}")));
+    let config = format!(
+        "scrape_configs: [{{job_name: devices, scrape_interval: 10s, scheme: https, metrics_path: /probe, \
+         tls_config: {{ca_file: {dir}/cert}}, params: {{module: [slow], target: ['{}']}}, static_configs: [{}]}}]",
+        device.local_addr()?,
+        targets.join(", ")
+    );
+    let mut server = Setup::narthex(&folder.path().join("narthex"))?.with_config(&config).start()?;
+    // A request that waits for a stream times out.
+    until_value(&mut server, "count(up == 1 and probe_success == 0)", 500.0)?;
+    server.stop()
+}
+
 const APPLICATION: &str = "
 from fastapi import FastAPI
 from prometheus_fastapi_instrumentator import Instrumentator

@@ -178,3 +178,24 @@ fn a_ruler_rejects_more_rule_groups_than_a_cluster_evaluates() -> Result<()> {
     cluster.launch("ruler-1")?;
     cluster.until_logged("ruler-1", &["7001 groups", "at most 7000"])
 }
+
+#[test]
+fn the_logs_name_a_series_of_rejected_samples() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let server = Setup::narthex(folder.path())?.start()?;
+    let at = |name, offset_ms| Series { samples: vec![(now_ms() + offset_ms, 1.0)], ..Series::new(name, &[]) };
+    let series = [at("old", -1_000_000_000), at("future", 1_000_000_000)];
+    ensure!(write::post(&mut server.setup.client(), &write::compress(&write::encode(&series))?)? == 400);
+    wait::until_ok("both are logged", PATIENCE, || {
+        let log = server.process.plain_log();
+        for name in ["old", "future"] {
+            let series = format!("for series {{__name__=\"{name}\"}}");
+            ensure!(
+                log.lines().any(|line| line.contains("samples rejected") && line.replace('\\', "").contains(&series)),
+                "{log}"
+            );
+        }
+        Ok(())
+    })?;
+    server.stop()
+}

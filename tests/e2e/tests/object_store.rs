@@ -157,7 +157,7 @@ fn queries_read_blocks_from_s3_and_an_outage_only_delays_closing() -> Result<()>
 #[test]
 fn an_invalid_bucket_configuration_is_rejected_with_a_reason() -> Result<()> {
     for (config, expected) in [
-        ("bucket: b, http_config: {tls_config: {server_name: x}}", "server_name of an S3 bucket is not supported"),
+        ("bucket: b, http_config: {tls_config: {cert_file: x}}", "needs both cert_file and key_file"),
         ("insecure: true", "no s3 bucket in config file"),
     ] {
         let folder = tempfile::tempdir()?;

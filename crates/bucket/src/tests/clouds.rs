@@ -4,9 +4,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use object_store::ClientOptions;
 use object_store::azure::{AzureAccessKey, AzureAuthorizer, AzureCredential};
-use object_store::client::{HttpConnector, HttpRequest, HttpRequestBody, ReqwestConnector};
+use object_store::client::{HttpRequest, HttpRequestBody};
 use s3mock::{MockS3, Trouble};
 
 use super::{check_bucket, check_upload_in_parts, put};
@@ -17,8 +16,6 @@ use crate::client::USUAL_PART_BYTES;
 const KEY: &str = "bm90IGEgc2VjcmV0";
 
 fn open(text: &str, variables: &[(&str, &str)]) -> Result<Bucket, String> {
-    // Another test of this process may have installed it already.
-    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();
     let variable = |name: &str| variables.iter().find(|(of, _)| *of == name).map(|(_, value)| (*value).to_owned());
@@ -74,7 +71,7 @@ async fn unusable_settings_of_a_cloud_are_rejected_at_the_start() {
     let gcs = |more: &str| format!("type: GCS\nconfig: {{bucket: b, {more}}}");
     for (text, expected) in [
         (gcs("service_account: '{}'"), "missing field `private_key`"),
-        (gcs("http_config: {tls_config: {server_name: x}}"), "server_name of a GCS bucket is not supported"),
+        (gcs("http_config: {tls_config: {ca_file: /nowhere}}"), "CA cert /nowhere: No such file"),
         (azure("http://127.0.0.1:1", "AccountKey=*", ""), "Access Key"),
         (azure("localhost:1", &key, ""), "\"localhost:1\" is not an http or https URL"),
     ] {
@@ -110,12 +107,15 @@ impl Azurite {
 
 async fn create_container(url: &str) {
     let mut request = HttpRequest::new(HttpRequestBody::empty());
-    *request.method_mut() = reqwest::Method::PUT;
+    *request.method_mut() = httpclient::Method::PUT;
     *request.uri_mut() = format!("{url}/blocks?restype=container").parse().unwrap();
     let key = AzureCredential::AccessKey(AzureAccessKey::try_new(KEY).unwrap());
     AzureAuthorizer::new(&key, "account").try_authorize(&mut request).unwrap();
-    let client = ReqwestConnector::default().connect(&ClientOptions::new().with_allow_http(true)).unwrap();
-    assert_eq!(client.execute(request).await.unwrap().status(), 201);
+    let config = config::HttpClientConfig::parse("{}", "").unwrap();
+    let client = httpclient::Client::new(&config, &httpclient::EnvironmentProxy::default(), "test").unwrap();
+    let (head, _) = request.into_parts();
+    let url = head.uri.to_string();
+    assert_eq!(client.send(head.method, &url, &head.headers, bytes::Bytes::new()).await.unwrap().status(), 201);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,8 +6,6 @@ use super::*;
 use crate::BucketFollower;
 
 fn bucket(mock: &MockS3) -> Bucket {
-    // Another test of this process may have installed it already.
-    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), mock.config("region: test")).unwrap();
     Bucket::from_file(file.path(), &|_| None).unwrap()

@@ -9,8 +9,6 @@ use crate::s3;
 const STALLED_AFTER: Duration = Duration::from_millis(250);
 
 fn bucket(mock: &MockS3, more: &str) -> Bucket {
-    // Another test of this process may have installed it already.
-    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let parsed = config::parse_object_store(&mock.config(more)).unwrap();
     let config::object_store::BucketBackend::S3(s3) = parsed.bucket else { panic!("S3") };
     Bucket::from_clients(s3::stores_with(&s3, &parsed.prefix, &|_| None, STALLED_AFTER).unwrap())
@@ -87,7 +85,6 @@ async fn a_read_has_64_requests_under_way_and_a_slow_one_gets_a_copy_before_it_s
     let mock = MockS3::start().unwrap();
     let parsed = config::parse_object_store(&mock.config("")).unwrap();
     let config::object_store::BucketBackend::S3(s3) = parsed.bucket else { panic!("S3") };
-    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let bucket = Bucket::from_clients(s3::stores_with(&s3, "", &|_| None, Duration::from_secs(3600)).unwrap());
     let bytes = Vec::from_iter(0..=255);
     mock.put(&format!("{}/index", Ulid(1)), bytes.clone());
@@ -113,7 +110,6 @@ async fn a_read_without_a_response_does_not_fail_the_query() {
     let mock = MockS3::start().unwrap();
     let parsed = config::parse_object_store(&mock.config("max_retries: 1")).unwrap();
     let config::object_store::BucketBackend::S3(s3) = parsed.bucket else { panic!("S3") };
-    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let stalled_after = Duration::from_millis(20);
     let bucket = Bucket::from_clients(s3::stores_with(&s3, "", &|_| None, stalled_after).unwrap());
     let ulid = put(&bucket, 0, "a").await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use config::HttpClientConfig;
 use httpclient::header::HOST;
-use httpclient::{EnvironmentProxy, HeaderMap, UnsupportedOption};
+use httpclient::{EnvironmentProxy, HeaderMap, Method, UnsupportedOption};
 use hyper::Request;
 use parking_lot::Mutex;
 use reqsign::aws::{Credential, IMDSv2RegionProvider, RequestSigner};
@@ -112,9 +112,10 @@ impl Credentials {
         result
     }
 
-    /// Adds a signature (version 4) to the headers of a `POST` request.
-    pub async fn sign_post(
+    /// Adds a signature (version 4) to the headers of a request.
+    pub async fn sign(
         &self,
+        method: Method,
         service: &str,
         region: &str,
         url: &str,
@@ -123,7 +124,7 @@ impl Credentials {
     ) -> Result<HeaderMap, Error> {
         let credential = self.current(region).await?;
         let hash = reqsign::hash::hex_sha256(&RustCryptoProvider, body)?;
-        let request = Request::post(url).header("x-amz-content-sha256", hash).body(());
+        let request = Request::builder().method(method).uri(url).header("x-amz-content-sha256", hash).body(());
         let (mut head, ()) = request.map_err(|e| reqsign::Error::request_invalid(format!("{url}: {e}")))?.into_parts();
         head.headers.extend(headers);
         let context = Context::new().with_crypto(RustCryptoProvider);

@@ -1,7 +1,7 @@
 //! Signs requests according to a `sigv4` block.
 
 use config::cloud_login::SigV4;
-use httpclient::{HeaderMap, UnsupportedOption};
+use httpclient::{HeaderMap, Method, UnsupportedOption};
 use tokio::sync::OnceCell;
 
 use crate::aws::{AssumedRole, AwsEnvironment, AwsIdentity, Credential, Credentials, Error};
@@ -33,10 +33,10 @@ impl Signer {
         })
     }
 
-    /// Adds a signature to the headers of a `POST` request.
-    pub async fn sign_post(&self, url: &str, headers: HeaderMap, body: &[u8]) -> Result<HeaderMap, Error> {
+    /// Adds a signature to the headers of a request.
+    pub async fn sign(&self, method: Method, url: &str, headers: HeaderMap, body: &[u8]) -> Result<HeaderMap, Error> {
         let region = self.region.get_or_try_init(|| self.credentials.region()).await?;
-        self.credentials.sign_post(&self.service, region, &without_default_port(url), headers, body).await
+        self.credentials.sign(method, &self.service, region, &without_default_port(url), headers, body).await
     }
 }
 

@@ -1,8 +1,8 @@
 //! Clients of an API server.
 //!
 //! `kube` reads kubeconfig files and runs their credential plugins. All other access uses our HTTP client, which has
-//! the options of `http_config` and accepts the certificates that Go accepts. Both use HTTP/1.1: an API server allows
-//! 100 streams on an HTTP/2 connection, and further watches would wait.
+//! the options of `http_config` and accepts the certificates that Go accepts. `kube` uses HTTP/1.1, because it
+//! opens no second HTTP/2 connection when an API server allows no more streams.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -57,8 +57,7 @@ impl Connection {
         let server = url.trim_end_matches('/');
         // As in client-go, a host without a scheme is reached without TLS.
         let server = if server.contains("://") { server.to_owned() } else { format!("http://{server}") };
-        let http_client = HttpClientConfig { enable_http2: false, ..http_client.clone() };
-        let client = Client::new(&http_client, &identity.environment, &identity.user_agent)?;
+        let client = Client::new(http_client, &identity.environment, &identity.user_agent)?;
         Ok(Connection::Http { server, client: Box::new(client) })
     }
 

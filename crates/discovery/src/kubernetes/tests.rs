@@ -9,7 +9,6 @@ use std::time::Duration;
 use config::{Defaults, HttpClientConfig, KubernetesAccess, ServiceDiscovery};
 use model::Labels;
 use serde_json::{Value, json};
-use tokio::io::AsyncReadExt;
 
 use crate::tests::{cases, check_case, expected, quick, read_json, recorded, targets, wait_for};
 use crate::{Dependencies, Discovery, ServiceAccount, TargetGroups};
@@ -130,20 +129,6 @@ async fn an_overloaded_server_gets_no_further_list() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!(api.lists("/api/v1/pods"), 1);
-}
-
-#[tokio::test]
-async fn no_client_offers_http2_whose_streams_are_limited() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let server = format!("https://{}", listener.local_addr().unwrap());
-    let sd_config = json!({"role": "pod", "api_server": server, "tls_config": {"insecure_skip_verify": true}});
-    let _discovery = crate::tests::start("kubernetes", &sd_config, "", &quick());
-    let (mut stream, _) = listener.accept().await.unwrap();
-    let mut head = [0; 5];
-    stream.read_exact(&mut head).await.unwrap();
-    let mut hello = vec![0; usize::from(u16::from_be_bytes([head[3], head[4]]))];
-    stream.read_exact(&mut hello).await.unwrap();
-    assert!(!hello.windows(12).any(|protocols| protocols == b"\x02h2\x08http/1.1"));
 }
 
 #[tokio::test]

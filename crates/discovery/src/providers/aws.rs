@@ -106,7 +106,10 @@ impl<'a> Aws<'a> {
         head: &[(&'static str, &str)],
         body: String,
     ) -> Result<RestRequest<'u>> {
-        let headers = self.credentials.sign_post(service, &self.region, url, headers(head)?, body.as_bytes()).await?;
+        let headers = self
+            .credentials
+            .sign(httpclient::Method::POST, service, &self.region, url, headers(head)?, body.as_bytes())
+            .await?;
         Ok(RestRequest { url, headers, body: Some(body.into()) })
     }
 }

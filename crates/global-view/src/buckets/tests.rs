@@ -345,8 +345,6 @@ fn upload(folder: &Path, prefix: &str, mock: &MockS3) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_object_store_is_never_written_and_its_outages_are_named() {
-    // Another test of this process may have installed it already.
-    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let setup = Setup::new();
     let mock = MockS3::start().unwrap();
     setup.block("old/a", "", &[("n=1", &[1])], &[]);

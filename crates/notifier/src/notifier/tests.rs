@@ -28,6 +28,9 @@ impl AlertmanagerClient for Requests {
         match host {
             "hangs" => std::future::pending().boxed(),
             "fails" => async { Err("bad response status 500 Oops: a secret".to_owned()) }.boxed(),
+            "validates" if owners.contains(&"invalid") => {
+                async { Err("bad response status 400 Bad Request: \"invalid label set\"".to_owned()) }.boxed()
+            }
             _ => async { Ok(()) }.boxed(),
         }
     }
@@ -183,5 +186,35 @@ async fn alerts_that_find_no_alertmanager_are_counted_and_become_a_failure_after
         assert_eq!((notifier.is_configured(), metrics.without_alertmanager.get()), (is_configured, dropped));
         tokio::time::sleep(DROPS_LISTED_FOR).await;
         assert_eq!(notifier.empty_entries(), []);
+    }
+}
+
+#[tokio::test]
+async fn only_the_invalid_alerts_of_a_batch_fail() {
+    for (invalid, requests_max) in [(70..71, 17), (0..256, 65)] {
+        let requests = Requests::default();
+        let transport = Arc::new(requests.clone());
+        let notifier = Notifier::new(
+            Options::default(),
+            transport,
+            discovery::Dependencies::default(),
+            NotifierMetrics::default(),
+        );
+        notifier.apply(&alerting("validates", ""), Labels::empty()).unwrap();
+        let alert = |n| Notification {
+            labels: Labels::from_pairs([(TENANT_LABEL, if invalid.contains(&n) { "invalid" } else { "a" })]).unwrap(),
+            annotations: Arc::default(),
+            starts_at: TimeNs(0),
+            ends_at: TimeNs(1),
+            generator_url: "".into(),
+            delivery: Default::default(),
+        };
+        let alerts = Vec::from_iter((0..256).map(alert));
+        notifier.send(alerts.clone());
+        notifier.stop().await;
+        for (n, alert) in alerts.iter().enumerate() {
+            assert_eq!(matches!(alert.delivery.get(), Some(Delivery::Taken { .. })), !invalid.contains(&n), "{n}");
+        }
+        assert!(requests.0.lock().len() <= requests_max);
     }
 }

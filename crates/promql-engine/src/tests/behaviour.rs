@@ -658,3 +658,11 @@ fn invariant_expressions_have_one_sample_per_series() {
         assert_eq!(found(text, QueryParams::instant(TimestampMs(0))), expected, "{text}");
     }
 }
+
+#[test]
+fn the_samples_of_the_steps_add_up_if_a_selector_is_repeated() {
+    for text in ["x_total + x_total", "rate(x_total[1m]) / rate(x_total[1m])", "x_total @ 60 + x_total @ 60"] {
+        let result = evaluate(&parse(text), QueryParams { counts_steps: true, ..two_hours() }, &counters()).unwrap();
+        assert_eq!(result.steps.unwrap().total.iter().sum::<u64>(), result.stats.total_queryable_samples, "{text}");
+    }
+}

@@ -98,6 +98,36 @@ fn another_format_is_rejected() {
 }
 
 #[test]
+fn zeros_are_damage_only_in_records_that_were_synced() {
+    // Each record has 132 bytes, and the last 20 were not synced.
+    for (zeroed_from_end, intact) in
+        [((5, 0), Some(99)), ((1400, 0), Some(89)), ((1400, 700), Some(89)), ((2700, 0), None)]
+    {
+        let dir = TempDir::new().unwrap();
+        let db = open(&dir, 1).unwrap();
+        for index in 0..100 {
+            db.write(|batch| batch.put_entry(index, &[7; 101])).unwrap();
+            if index < 80 {
+                db.sync().unwrap();
+            }
+        }
+        drop(db);
+        let logs = files(&dir, ".log");
+        let wal = logs.iter().max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap();
+        let mut bytes = fs::read(wal).unwrap();
+        assert_eq!(bytes.len(), 100 * 132);
+        bytes[100 * 132 - zeroed_from_end.0..100 * 132 - zeroed_from_end.1].fill(0);
+        fs::write(wal, bytes).unwrap();
+        for _start in 0..2 {
+            match intact {
+                Some(count) => assert_eq!(open(&dir, 1).unwrap().entries(0).count(), count),
+                None => check_rejected(&dir, CORRUPT),
+            }
+        }
+    }
+}
+
+#[test]
 fn a_flipped_bit_before_the_end_is_damage_and_a_torn_end_is_not() {
     let dir = TempDir::new().unwrap();
     let db = open(&dir, 1).unwrap();

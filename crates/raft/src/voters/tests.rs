@@ -667,3 +667,14 @@ async fn a_voter_that_returns_on_an_old_copy_of_its_directory_catches_up() {
     }
     group.stop_all().await;
 }
+
+#[test]
+fn leadership_goes_to_a_follower_that_responds() {
+    let next = |followers: &[(u64, u64, u64)]| {
+        next_leader(followers.iter().map(|(id, index, silence_ms)| (*id, *index, Duration::from_millis(*silence_ms))))
+    };
+    assert_eq!(next(&[(1, 9, 400), (2, 8, 100)]), Some(1));
+    assert_eq!(next(&[(1, 9, 100), (2, 9, 1500)]), Some(1));
+    assert_eq!(next(&[(1, 8, 100), (2, 9, 5000)]), Some(1));
+    assert_eq!(next(&[(2, 9, 5000)]), None);
+}

@@ -1,15 +1,13 @@
 //! A series of a request.
 
-use model::{Labels, METRIC_NAME, MetricType, SeriesId, write_label};
+use model::{Labels, METRIC_NAME, MetricType, SeriesId};
 use protowire::{Content, Fields, Malformed};
 use storage::{Appender, RejectReason};
 
 use crate::decode::{EXEMPLAR_LABEL_CHARS_MAX, read_sample};
+use crate::words::{invalid_exemplar, labels_in_words, shortened};
 
 use super::symbols::{Symbol, Symbols};
-
-/// Maximum length of an error text about a series, because labels can be megabytes long.
-const WORDS_BYTES_MAX: usize = 2000;
 
 /// A series while it is decoded. Its vectors are reused for the next one.
 #[derive(Default)]
@@ -127,7 +125,7 @@ impl<'a> DecodingSeries<'a> {
             return Err(format!("invalid metric name or labels, got {}", self.in_words()));
         }
         if let Some([(twice, _), _]) = self.labels.array_windows().find(|[a, b]| a.0.bytes() == b.0.bytes()) {
-            let twice = twice.to_text();
+            let twice = twice.bytes();
             let labels = self.in_words();
             return Err(format!("invalid labels for series, labels {labels}, duplicated label {}", shortened(twice)));
         }
@@ -176,27 +174,13 @@ impl<'a> DecodingSeries<'a> {
         match texts.filter(fits).and_then(Labels::from_pairs) {
             Some(labels) => appender.exemplar(id, at, value, &labels),
             // Prometheus also logs this and stores the rest.
-            None => appender.reject(RejectReason::InvalidExemplar, 0, || {
-                "labels of an exemplar are too long or invalid".to_owned()
-            }),
+            None => appender.reject(RejectReason::InvalidExemplar, 0, || invalid_exemplar(&self.in_words())),
         }
         Ok(())
     }
 
-    /// Prints the labels like Prometheus, including invalid ones.
     fn in_words(&self) -> String {
-        let mut out = String::from("{");
-        for (i, (name, value)) in self.labels.iter().enumerate() {
-            if out.len() > WORDS_BYTES_MAX {
-                break;
-            }
-            let name = shortened(name.to_text());
-            let value = shortened(value.to_text());
-            out.push_str(if i > 0 { ", " } else { "" });
-            write_label(&mut out, &name, &value).expect("a String takes every write");
-        }
-        out.push('}');
-        out
+        labels_in_words(self.labels.iter().map(|(name, value)| (name.bytes(), value.bytes())))
     }
 }
 
@@ -229,13 +213,6 @@ fn refs_in_words(refs: &[u64]) -> String {
     let words: Vec<String> = refs.iter().take(200).map(u64::to_string).collect();
     let more = if refs.len() > words.len() { " ..." } else { "" };
     format!("[{}{more}]", words.join(" "))
-}
-
-fn shortened(mut text: String) -> String {
-    if text.len() > WORDS_BYTES_MAX {
-        text.truncate(text.floor_char_boundary(WORDS_BYTES_MAX));
-    }
-    text
 }
 
 fn read_metadata(bytes: &[u8], metadata: &mut RawMetadata) -> Result<(), Malformed> {

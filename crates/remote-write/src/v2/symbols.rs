@@ -20,11 +20,6 @@ impl<'a> Symbol<'a> {
             Symbol::NotUtf8(bytes) => bytes,
         }
     }
-
-    /// The text, with replacements for invalid bytes.
-    pub(crate) fn to_text(self) -> String {
-        String::from_utf8_lossy(self.bytes()).into_owned()
-    }
 }
 
 /// All symbols. Each is checked only once, however many references it has.

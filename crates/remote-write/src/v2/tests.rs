@@ -77,7 +77,7 @@ fn exemplars_and_metadata_come_with_their_series() {
             r#"{__name__="m_bucket", job="a"} 2 @1"#,
             r#"{__name__="m_bucket"} 1 @1"#,
         ],
-        &["0 labels of an exemplar are too long or invalid"],
+        &["0 labels of an exemplar are too long or invalid for series {__name__=\"m_bucket\"}"],
     );
 }
 

@@ -13,7 +13,7 @@ const MIXED_MAX: usize = 10;
 pub(crate) struct RelabelledRequest<'a, S> {
     source: &'a S,
     rules: &'a TenantRules,
-    /// The effects of the last walk. Locked only to replace them.
+    /// The effects of one walk. Locked only to replace them.
     effects: Mutex<RelabelEffects>,
 }
 
@@ -60,7 +60,11 @@ impl<S: SampleSource> SampleSource for RelabelledRequest<'_, S> {
         if !new.is_empty() {
             self.rules.known.write().extend(new);
         }
-        *self.effects.lock() = effects;
+        let mut kept = self.effects.lock();
+        // A series that has taken its turn in one walk takes none in the next.
+        if kept.mixed.len() <= effects.mixed.len() {
+            *kept = effects;
+        }
         Ok(())
     }
 }

@@ -37,6 +37,7 @@ const PULLING: PullLimits = PullLimits {
     interval: Duration::from_millis(5),
     delay: Duration::from_millis(1),
     timeout: Duration::from_millis(500),
+    fetch_timeout: Duration::from_millis(500),
     rounds_max: 64,
 };
 

@@ -70,7 +70,6 @@ fn time(text: &str) -> Result<TimestampMs, sample_transfer::TimeError> {
 
 impl BackupFlags {
     pub(super) fn run(&self) -> anyhow::Result<()> {
-        install_tls();
         let destination = &self.common.destination;
         let (backup, tenants) = match &self.url {
             None => (Backup::open(destination, &environment::variable)?, self.common.tenant()?.map(|one| vec![one])),
@@ -99,7 +98,6 @@ impl BackupFlags {
 
 impl RestoreFlags {
     pub(super) fn run(&self) -> anyhow::Result<()> {
-        install_tls();
         let backup = Backup::open(&self.common.destination, &environment::variable)?;
         // A backup keeps expired blocks. The restore warns about them, and they cost no other block.
         let loss = if self.intake.options().accepts_retention { AcceptedLoss::Any } else { AcceptedLoss::Age };
@@ -128,11 +126,6 @@ impl CommonFlags {
         }
         Ok(BackupServer::connect(self.connection.connect(url)?, blocks, self.tenant()?.as_ref())?)
     }
-}
-
-/// Installs the process-wide TLS provider, which bucket clients use. That only fails if there already is one.
-fn install_tls() {
-    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
 }
 
 /// Prints the reports of `work`, and fails with `failure` if one has an error.

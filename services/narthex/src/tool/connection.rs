@@ -139,7 +139,8 @@ impl ConnectionFlags {
                 HttpClientConfig::parse(&text, &file.parent().unwrap_or(Path::new("")).to_string_lossy())
             }
         };
-        config.map_err(|e| anyhow::anyhow!("{e}"))
+        // On a slow link, the pings of HTTP/2 would wait behind an upload and end it.
+        Ok(HttpClientConfig { enable_http2: false, ..config.map_err(|e| anyhow::anyhow!("{e}"))? })
     }
 }
 

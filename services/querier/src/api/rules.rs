@@ -6,7 +6,7 @@ use std::sync::Arc;
 use json::{NO_DATE, put_date, put_int, put_labels, put_list, put_number, put_text, put_tree};
 use model::Matcher;
 use promql::numbers::format_e;
-use rules::{Alert, AlertingStatus, EmptySelector, EvaluationTiming, GroupStatus, RuleStatus};
+use rules::{Alert, AlertingStatus, EmptySelector, EvaluationTiming, GroupStatus, RuleHealth, RuleStatus};
 use sha2::{Digest, Sha256};
 
 use super::Api;
@@ -275,7 +275,9 @@ fn put_rule(out: &mut Vec<u8>, rule: &RuleStatus, with_alerts: bool) {
     out.push(b'{');
     if let Some(alerting) = &rule.alerting {
         out.extend_from_slice(b"\"state\":");
-        put_text(out, alerting.state().as_str());
+        // Alerts that were restored after a restart or failover keep their state.
+        let is_unknown = rule.health == RuleHealth::Unknown && alerting.alerts.is_empty();
+        put_text(out, if is_unknown { "unknown" } else { alerting.state().as_str() });
         out.push(b',');
     }
     out.extend_from_slice(b"\"name\":");
@@ -370,4 +372,43 @@ pub(super) fn put_member(out: &mut Vec<u8>, name: &str, value: &str) {
     put_text(out, name);
     out.push(b':');
     put_text(out, value);
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{DurationMs, Labels};
+    use rules::TimeNs;
+
+    use super::*;
+
+    #[test]
+    fn an_alerting_rule_is_unknown_until_its_first_evaluation() {
+        let restored = Alert::new(Labels::empty(), Default::default(), 0.0, TimeNs(0));
+        for (health, alerts, expected) in [
+            (RuleHealth::Unknown, vec![], "unknown"),
+            (RuleHealth::Good, vec![], "inactive"),
+            (RuleHealth::Unknown, vec![restored], "pending"),
+        ] {
+            let (for_duration, keep_firing_for) = (DurationMs(0), DurationMs(0));
+            let rule = RuleStatus {
+                name: "A".to_owned(),
+                query: "up".into(),
+                labels: Default::default(),
+                health,
+                last_error: None,
+                timing: None,
+                alerting: Some(AlertingStatus {
+                    for_duration,
+                    keep_firing_for,
+                    annotations: Default::default(),
+                    alerts,
+                }),
+                empty_selectors: Vec::new(),
+                diagnosis: None,
+            };
+            let mut out = Vec::new();
+            put_rule(&mut out, &rule, false);
+            assert!(out.starts_with(format!(r#"{{"state":"{expected}""#).as_bytes()), "{expected}");
+        }
+    }
 }

@@ -15,8 +15,6 @@ struct Remote {
 
 impl Remote {
     fn new() -> Remote {
-        // Another test of this process may have installed it already.
-        rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
         let place = TestBucket::new();
         let mock = MockS3::start().unwrap();
         let file = place.folder.path().join("bucket.yml");

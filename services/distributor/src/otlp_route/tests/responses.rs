@@ -46,7 +46,7 @@ async fn each_answer_is_a_message_in_the_format_of_the_request() {
     for (path, format, body, status, expected) in [
         (ROUTE, PROTOBUF, gauge(AT_MS), 200, &b""[..]),
         (ROUTE, JSON, b"{}".to_vec(), 200, b"{}"),
-        (ROUTE, PROTOBUF, gauge(1), 400, b"\x08\x03\x12\x0dout of bounds"),
+        (ROUTE, PROTOBUF, gauge(1), 400, b"\x08\x03\x12\x27out of bounds for series {__name__=\"m\"}"),
         ("/a/v1/metrics", JSON, Vec::new(), 403, br#"{"code":7,"message":"no right"}"#),
         ("/b/v1/metrics", JSON, Vec::new(), 400, clipped.as_bytes()),
     ] {
