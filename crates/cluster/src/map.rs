@@ -183,7 +183,7 @@ impl ClusterMap {
         self.nodes.iter()
     }
 
-    /// Whether there are nodes, and all are [all-in-one nodes](Node::is_equal). Messages then use different wording.
+    /// Whether there are nodes, and all are all-in-one nodes. Messages then use different wording.
     pub fn has_only_all_in_one_nodes(&self) -> bool {
         let mut nodes = self.nodes().map(|(_, node)| node).filter(|node| node.state != NodeState::Left).peekable();
         nodes.peek().is_some() && nodes.all(Node::is_all_in_one)

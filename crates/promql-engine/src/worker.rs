@@ -270,7 +270,7 @@ impl LeafWorker {
     }
 
     /// Evaluates the series as far as this is possible series by series. Series that take part in a join may be
-    /// buffered until [`Plan::gather`].
+    /// buffered until [`Plan::gather`](crate::Plan::gather).
     pub fn push<'a>(&mut self, batch: impl Into<Cow<'a, [Series]>>) -> Result<(), QueryError> {
         let batch = batch.into();
         let plan = Arc::clone(&self.plan);

@@ -195,7 +195,7 @@ impl AlertPreview {
         QueryParams::range(start, start + DurationMs(interval.0 * (count.cast_signed() - 1)), interval)
     }
 
-    /// Makes the evaluations of a [query](Preview::query) with its result. Queries must follow each other without gaps.
+    /// Makes the evaluations of a [query](Self::query) with its result. Queries must follow each other without gaps.
     pub fn evaluate(&mut self, query: &QueryParams, result: &[RangeSeries]) -> Result<(), PreviewError> {
         self.templates.reserve(result.len() * ITEM_BYTES)?;
         let mut cursors: Vec<Cursor<'_>> = result.iter().flat_map(Cursor::for_series).collect();

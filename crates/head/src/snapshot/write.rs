@@ -13,7 +13,7 @@ use crate::{Error, Head};
 impl Head {
     /// Writes a snapshot of everything applied so far, and deletes all but the newest two. Calls `extra` while no batch
     /// is applied. Returns the position from which the WAL is needed, whichever of the kept snapshots a restart can
-    /// use. `covered` is returned in [`RecoveredState`].
+    /// use. `covered` is returned in [`RecoveredState`](crate::RecoveredState).
     pub fn write_snapshot(
         &self,
         format: SnapshotFormat,
