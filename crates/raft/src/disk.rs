@@ -4,14 +4,13 @@
 //! when it contains the voter's id. So a `db/` without its files is corrupt, never a new directory: a voter must not
 //! forget its votes. The column family `meta` has the format, the voter's id, the vote, the committed and purged log
 //! ids, and the newest snapshot. The column family `log` has the entries by index, in big-endian order.
-//! `synced` has a sequence number of RocksDB up to which writes are durable, in 8 bytes, little-endian.
+//! `synced` tells up to where writes are durable: see [`SyncMark`].
 //!
 //! The version of RocksDB depends on the host that builds the binary. Each C function that this file reaches must be in
 //! `tools/build/rocksdb-functions.txt`, against which `tools/build/rocksdb.sh` checks a distribution's library.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,12 +21,11 @@ use rocksdb::{
 
 use cluster::DecodeError;
 
+use crate::sync_mark::SyncMark;
 use crate::transport::VoterId;
 
 const META: &str = "meta";
 const LOG: &str = "log";
-
-const SYNCED: &str = "synced";
 
 const KEY_FORMAT: &str = "format";
 const KEY_ID: &str = "id";
@@ -58,6 +56,9 @@ const WAL_BYTES_MAX: u64 = 32 << 20;
 /// Disk space that must be free before RocksDB is opened. It then writes some 40 KiB to its file `LOG`, and a build
 /// with assertions, such as Debian's, aborts the process if that fails.
 const OPEN_FREE_BYTES: usize = 256 << 10;
+
+const LOST_END: &str = "the Raft log ends before records that were synced. If you have written a copy of a running \
+                        directory over this one, delete only its file `synced`";
 
 /// Why a Raft directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -120,7 +121,7 @@ pub(crate) struct Db {
     // Dropped in this order: RocksDB closes its files before the lock is released.
     rocks: DB,
     id: VoterId,
-    synced: File,
+    synced: SyncMark,
     directory: Arc<Directory>,
 }
 
@@ -144,9 +145,16 @@ impl Db {
     pub(crate) fn open_existing(directory: Arc<Directory>) -> Result<Db, OpenError> {
         let dir = &directory.path;
         check_free_space(dir)?;
-        let rocks = recover(dir).map_err(|e| classify(dir, e))?;
+        let io_error = |source| OpenError::Io { dir: dir.clone(), source };
+        let synced = SyncMark::read(dir).map_err(io_error)?;
+        let rocks = recover(dir, synced.map(|synced| synced.sequence)).map_err(|e| classify(dir, e))?;
         let id = identify(dir, &rocks)?;
-        let synced = create_synced(dir, &rocks).map_err(|source| OpenError::Io { dir: dir.clone(), source })?;
+        let sequence = rocks.latest_sequence_number();
+        if synced.is_some_and(|synced| synced.is_original && sequence < synced.sequence) {
+            return Err(OpenError::Corrupt { dir: dir.clone(), source: LOST_END.into() });
+        }
+        // Opening has made all that it read durable.
+        let synced = SyncMark::create(dir, sequence).map_err(io_error)?;
         Ok(Db { rocks, id, synced, directory })
     }
 
@@ -184,8 +192,7 @@ impl Db {
     pub(crate) fn sync(&self) -> io::Result<()> {
         let sequence = self.rocks.latest_sequence_number();
         self.rocks.flush_wal(true).map_err(to_io)?;
-        // Not synced itself: an older number is still true.
-        self.synced.write_all_at(&sequence.to_le_bytes(), 0)
+        self.synced.advance(sequence)
     }
 
     /// The entries from index `start` on, in order, as of now.
@@ -281,28 +288,18 @@ enum OpenMode {
 /// Opens an existing database. A power loss can leave zeros or other bytes in place of records that were not synced, and
 /// so never acknowledged. These are discarded. A bad record that was synced is corruption: without it, the voter might
 /// have forgotten a vote.
-fn recover(dir: &Path) -> Result<DB, rocksdb::Error> {
+fn recover(dir: &Path, synced: Option<u64>) -> Result<DB, rocksdb::Error> {
     let path = dir.join("db");
     let error = match open_rocks(&path, OpenMode::Strict) {
         Err(error) if error.kind() == ErrorKind::Corruption => error,
         opened => return opened,
     };
-    let synced = fs::read(dir.join(SYNCED)).ok().and_then(|bytes| Some(u64::from_le_bytes(bytes.try_into().ok()?)));
     let intact = open_rocks(&path, OpenMode::Inspect)?.latest_sequence_number();
     if !synced.is_some_and(|synced| (1..=intact).contains(&synced)) {
         return Err(error);
     }
     tracing::warn!(%error, "discarding the end of the Raft log, which was never synced");
     open_rocks(&path, OpenMode::DiscardBadEnd)
-}
-
-/// Opening has made all that it read durable.
-fn create_synced(dir: &Path, rocks: &DB) -> io::Result<File> {
-    let file = File::options().write(true).create(true).truncate(false).open(dir.join(SYNCED))?;
-    file.write_all_at(&rocks.latest_sequence_number().to_le_bytes(), 0)?;
-    file.sync_all()?;
-    File::open(dir)?.sync_all()?;
-    Ok(file)
 }
 
 /// Checks for free space by writing a file and deleting it. Unlike the free space of the file system, this also finds
@@ -359,6 +356,7 @@ fn create(dir: &Path, path: &Path, id: VoterId) -> Result<(), OpenError> {
     if unfinished.try_exists().map_err(fail)? {
         fs::remove_dir_all(&unfinished).map_err(fail)?;
     }
+    SyncMark::remove(dir).map_err(fail)?;
     check_free_space(dir)?;
     let rocks = open_rocks(&unfinished, OpenMode::Create).map_err(|e| classify(dir, e))?;
     let mut batch = WriteBatch::default();

@@ -24,6 +24,7 @@ mod node;
 mod service;
 mod state_machine;
 mod store;
+mod sync_mark;
 mod transport;
 mod types;
 mod voters;

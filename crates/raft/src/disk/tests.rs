@@ -97,69 +97,80 @@ fn another_format_is_rejected() {
     check_rejected(&dir, "raft directory DIR/raft has format 2, this program reads 1");
 }
 
-#[test]
-fn zeros_are_damage_only_in_records_that_were_synced() {
-    // Each record has 132 bytes, and the last 20 were not synced.
-    for (zeroed_from_end, intact) in
-        [((5, 0), Some(99)), ((1400, 0), Some(89)), ((1400, 700), Some(89)), ((2700, 0), None)]
-    {
-        let dir = TempDir::new().unwrap();
-        let db = open(&dir, 1).unwrap();
-        for index in 0..100 {
-            db.write(|batch| batch.put_entry(index, &[7; 101])).unwrap();
-            if index < 80 {
-                db.sync().unwrap();
-            }
+/// A directory with 100 entries of 132 bytes each, of which the last 20 were not synced, and its write-ahead log.
+fn partly_synced() -> (TempDir, PathBuf) {
+    let dir = TempDir::new().unwrap();
+    let db = open(&dir, 1).unwrap();
+    for index in 0..100 {
+        db.write(|batch| batch.put_entry(index, &[7; 101])).unwrap();
+        if index < 80 {
+            db.sync().unwrap();
         }
-        drop(db);
-        let logs = files(&dir, ".log");
-        let wal = logs.iter().max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap();
-        let mut bytes = fs::read(wal).unwrap();
-        assert_eq!(bytes.len(), 100 * 132);
-        bytes[100 * 132 - zeroed_from_end.0..100 * 132 - zeroed_from_end.1].fill(0);
-        fs::write(wal, bytes).unwrap();
-        for _start in 0..2 {
-            match intact {
-                Some(count) => assert_eq!(open(&dir, 1).unwrap().entries(0).count(), count),
-                None => check_rejected(&dir, CORRUPT),
-            }
+    }
+    drop(db);
+    let wal = files(&dir, ".log").into_iter().max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap();
+    assert_eq!(fs::metadata(&wal).unwrap().len(), 100 * 132);
+    (dir, wal)
+}
+
+fn check_entries(dir: &TempDir, intact: Option<usize>) {
+    for _start in 0..2 {
+        match intact {
+            Some(count) => assert_eq!(open(dir, 1).unwrap().entries(0).count(), count),
+            None => check_rejected(dir, CORRUPT),
         }
     }
 }
 
 #[test]
-fn a_flipped_bit_before_the_end_is_damage_and_a_torn_end_is_not() {
-    let dir = TempDir::new().unwrap();
-    let db = open(&dir, 1).unwrap();
-    for index in 0..100 {
-        db.write(|batch| batch.put_entry(index, &[7; 100])).unwrap();
+fn zeros_are_corruption_only_in_records_that_were_synced() {
+    for (from_end, intact) in [((5, 0), Some(99)), ((1400, 0), Some(89)), ((1400, 700), Some(89)), ((2700, 0), None)] {
+        let (dir, wal) = partly_synced();
+        let mut bytes = fs::read(&wal).unwrap();
+        bytes[100 * 132 - from_end.0..100 * 132 - from_end.1].fill(0);
+        fs::write(wal, bytes).unwrap();
+        check_entries(&dir, intact);
     }
-    db.sync().unwrap();
-    drop(db);
-    let logs = files(&dir, ".log");
-    let wal = logs.iter().max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap();
-    let whole = fs::read(wal).unwrap();
-    assert!(whole.len() > 10_000);
+}
 
-    fs::write(wal, &whole[..whole.len() - 5]).unwrap();
-    let db = open(&dir, 1).unwrap();
-    assert_eq!(db.last_entry().unwrap().unwrap().0, 98, "the torn record was never acknowledged");
-    drop(db);
-
-    // Recovery has written the records to a table file. So the second case uses a new directory.
-    let dir = TempDir::new().unwrap();
-    let db = open(&dir, 1).unwrap();
-    for index in 0..100 {
-        db.write(|batch| batch.put_entry(index, &[7; 100])).unwrap();
+#[test]
+fn a_cut_is_corruption_only_in_records_that_were_synced() {
+    for (length, intact) in [(100 * 132 - 5, Some(99)), (80 * 132, Some(80)), (80 * 132 - 1, None), (0, None)] {
+        let (dir, wal) = partly_synced();
+        File::options().write(true).open(wal).unwrap().set_len(length).unwrap();
+        check_entries(&dir, intact);
     }
-    db.sync().unwrap();
-    drop(db);
-    let logs = files(&dir, ".log");
-    let wal = logs.iter().max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap();
-    let mut flipped = fs::read(wal).unwrap();
+}
+
+#[test]
+fn a_copy_that_has_read_the_log_before_the_mark_opens() {
+    let (dir, wal) = partly_synced();
+    File::options().write(true).open(wal).unwrap().set_len(50 * 132).unwrap();
+    let [mark, copy] = ["synced", "copy"].map(|name| dir.path().join("raft").join(name));
+    let created = |path| fs::metadata(path).unwrap().created().unwrap();
+    // The clock of files is coarse.
+    while !copy.exists() || created(&copy) == created(&mark) {
+        fs::remove_file(&copy).ok();
+        fs::copy(&mark, &copy).unwrap();
+    }
+    fs::rename(&copy, &mark).unwrap();
+    check_entries(&dir, Some(50));
+}
+
+#[test]
+fn a_new_database_does_not_inherit_the_mark_of_a_deleted_one() {
+    let (dir, _) = partly_synced();
+    fs::remove_dir_all(dir.path().join("raft/db")).unwrap();
+    check_entries(&dir, Some(0));
+}
+
+#[test]
+fn a_flipped_bit_in_a_synced_record_is_corruption() {
+    let (dir, wal) = partly_synced();
+    let mut flipped = fs::read(&wal).unwrap();
     flipped[5000] ^= 1;
     fs::write(wal, flipped).unwrap();
-    check_rejected(&dir, CORRUPT);
+    check_entries(&dir, None);
 }
 
 #[test]
