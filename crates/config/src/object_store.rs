@@ -358,6 +358,9 @@ impl RawS3 {
         if self.endpoint.is_empty() {
             return Err("no s3 endpoint in config file".to_owned());
         }
+        if self.endpoint.contains('@') {
+            return Err("endpoint must not contain a user or password; use access_key and secret_key".to_owned());
+        }
         if self.bucket.is_empty() {
             return Err("no s3 bucket in config file".to_owned());
         }
@@ -504,6 +507,14 @@ config:
             ("", "bucket with type  is not supported; there are FILESYSTEM, S3, GCS and AZURE"),
             ("type: FILESYSTEM", "create FILESYSTEM client: missing directory for filesystem bucket"),
             ("type: S3\nconfig: {bucket: a}", "create S3 client: no s3 endpoint in config file"),
+            (
+                "type: S3\nconfig: {bucket: a, endpoint: 'u:hunter2@b'}",
+                "create S3 client: endpoint must not contain a user or password; use access_key and secret_key",
+            ),
+            (
+                "type: AZURE\nconfig: {storage_account: a, container: c, endpoint: 'u:hunter2@b'}",
+                "create AZURE client: endpoint must not contain a user or password; use storage_account_key",
+            ),
             ("type: S3\nconfig: {endpoint: a}", "create S3 client: no s3 bucket in config file"),
             (
                 "type: S3\nconfig: {bucket: a, endpoint: b, access_key: c}",
