@@ -17,6 +17,7 @@ use anyhow::{Context, bail};
 use axum::Router;
 use data_dir::DataDir;
 use distributor::Distributor;
+use futures::FutureExt as _;
 use process::{Process, stopped, task};
 use server::{ListenerMetrics, Probes, RoutePrefix, Server, Web};
 use tenant_access::Access;
@@ -278,5 +279,17 @@ pub(crate) async fn stop_signal() -> anyhow::Result<()> {
         // Cancel-safe because both only wait.
         interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
         _ = terminate.recv() => Ok(()),
+    }
+}
+
+/// Polls `signal` once. That installs the handlers of [`stop_signal`], without which a signal kills the process.
+pub(crate) fn with_handlers<T>(signal: impl Future<Output = T>) -> impl Future<Output = T> {
+    let mut signal = Box::pin(signal);
+    let received = signal.as_mut().now_or_never();
+    async {
+        match received {
+            Some(received) => received,
+            None => signal.await,
+        }
     }
 }

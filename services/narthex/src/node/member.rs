@@ -31,7 +31,7 @@ use super::status_routes::StatusRoutes;
 use super::{Basics, NodeMode, RULER, RunningNode, Setup, configure, metrics};
 use crate::flags::VoterFlags;
 use crate::route_log::log_routes;
-use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, own_threads, stop_signal};
+use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, own_threads, stop_signal, with_handlers};
 use crate::startup_router::prepared;
 use crate::status::{CompactorReports, problem_routes};
 
@@ -100,7 +100,7 @@ pub(crate) async fn run_until(
         add_roles(&mut node).await?;
         configure(&mut node, &setup).await
     };
-    let mut stop_signal = std::pin::pin!(stop_signal);
+    let mut stop_signal = std::pin::pin!(with_handlers(stop_signal));
     let started = tokio::select! {
         // Not cancel-safe, and need not be: the process ends.
         started = start => started.map(|()| true),

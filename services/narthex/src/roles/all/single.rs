@@ -11,7 +11,7 @@ use tracing::{info, warn};
 use super::{AllFlags, add_roles, cluster_status};
 use crate::flags::minutes_warning;
 use crate::node::{self, Basics, LocalStorage, NodeMode, RunningNode, Setup, StorageInputs};
-use crate::startup::{CloseListeners, RunningProcess, listen_http};
+use crate::startup::{CloseListeners, RunningProcess, listen_http, with_handlers};
 use crate::status::{problem_routes, register_process, retention_text};
 
 pub(super) async fn serve(
@@ -25,6 +25,7 @@ pub(super) async fn serve(
     let sender = node.mode.local().expect("it is a single process").sender.clone();
     node.parts.wind_down.push(Box::pin(async move { sender.stop().map(Ok).await }));
     node::configure(&mut node, &setup).await?;
+    let stop_signal = with_handlers(stop_signal);
     let routes = std::mem::take(&mut node.parts.router);
     node.http.set_routes(if flags.is_agent() { querier::reject_queries(routes) } else { routes });
     if let Some((listener, router)) = node.parts.otlp.take() {

@@ -65,6 +65,24 @@ async fn the_storage_stops_at_once_while_the_bucket_does_not_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn signals_are_handled_before_the_process_is_ready() {
+    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
+    let folder = tempfile::tempdir().unwrap();
+    let config = folder.path().join("prometheus.yml");
+    std::fs::write(&config, "global: {}").unwrap();
+    let address = harness::free_address().unwrap();
+    let more = [format!("--config.file={}", config.display()), format!("--web.listen-address={address}")];
+    let flags = flags(folder.path(), &more);
+    let setup = setup(&flags, flags.cluster.clone(), flags.storage.clone(), FlagValues::default());
+    let stop_signal = async {
+        let mut client = harness::Client::new(&address, Duration::from_secs(60));
+        assert_eq!(client.request("GET", "/-/ready", &[], &[])?.status, 503);
+        Ok(())
+    };
+    single::serve(&flags, setup, stop_signal).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn later_starts_do_not_record_a_loss_again() {
     let folder = tempfile::tempdir().unwrap();
     let flags = flags(folder.path(), &[]);
