@@ -9,9 +9,10 @@ use super::history::{Event, History, Notification, Observations, Series, series_
 
 pub type Check = fn(&History) -> Vec<String>;
 
-pub const CHECKS: [(&str, Check); 7] = [
+pub const CHECKS: [(&str, Check); 8] = [
     ("series", series),
     ("scrapes", scrapes),
+    ("whole scrapes", whole_scrapes),
     ("sums", sums),
     ("notifications", notifications),
     ("destination", destination),
@@ -23,7 +24,7 @@ pub const CHECKS: [(&str, Check); 7] = [
 const LEAD_MS: i64 = INTERVAL_MS;
 /// It ends this much after its event: up to five seconds until discovery passes a change on, and a little more than two
 /// intervals until the series of a removed target end. The load balancer needs less to find a node ready.
-const SETTLE_MS: i64 = 6000 + 2 * INTERVAL_MS;
+pub(super) const SETTLE_MS: i64 = 6000 + 2 * INTERVAL_MS;
 /// Narthex lists dropped samples and missed evaluations for two minutes after the last one, which can be late.
 const LASTING_MS: i64 = 180_000;
 /// The two sides scrape and evaluate at different offsets. A third interval is for writing, committing and sending.
@@ -149,6 +150,13 @@ fn scrapes(history: &History) -> Vec<String> {
         }
     }
     violations
+}
+
+/// No response mixes two scrapes, unless a node is away or stalls, so that scrapes are covered, buffered or slow.
+fn whole_scrapes(history: &History) -> Vec<String> {
+    let is_disturbed = |allowance: &Allowance| !allowance.problems.is_empty() || allowance.gap_ms > INTERVAL_MS;
+    let unexplained = history.mixed_ms.iter().filter(|at_ms| !history.allows(&[**at_ms], is_disturbed));
+    unexplained.map(|at_ms| format!("a response mixes two scrapes {}", history.when(*at_ms))).collect()
 }
 
 /// Sums over targets are equal in each second. Reports the first difference of each sum.
@@ -302,7 +310,7 @@ fn is_state_explained(history: &History, fires: bool, at_ms: i64, reference: &[&
 }
 
 impl Event {
-    fn is_stall(&self) -> bool {
+    pub(super) fn is_stall(&self) -> bool {
         matches!(self.kind, Kind::Stall | Kind::LongStall)
     }
 

@@ -9,6 +9,7 @@ use anyhow::{Result, bail, ensure};
 use harness::{Client, now_ms};
 use rig::api;
 
+use super::check::SETTLE_MS;
 use super::events::{FAILOVER_MS, Kind, Reloads, Step};
 use super::files::{Files, GROUPS, STEADY};
 use super::history::{Event, Recorder, Side};
@@ -70,6 +71,7 @@ impl<'a> Operator<'a> {
     }
 
     pub(super) fn perform(&mut self, step: &Step) -> Result<()> {
+        self.let_alerts_settle(step.kind);
         let began_ms = now_ms();
         let node = step.node % self.subject.machines.len();
         match step.kind {
@@ -108,6 +110,15 @@ impl<'a> Operator<'a> {
         sleep(BETWEEN_EVENTS);
         self.reference.ensure_running()?;
         self.subject.ensure_running()
+    }
+
+    /// The check allows an alert the delay of one event, so a second one must not add to it.
+    fn let_alerts_settle(&self, next: Kind) {
+        let delays_alerts = |kind: Kind| kind.allowance(self.run.layout).delays_alerts;
+        let last = self.recorder.lock().events.iter().rfind(|event| !event.is_stall()).copied();
+        if let Some(last) = last.filter(|last| delays_alerts(last.kind) && delays_alerts(next)) {
+            sleep(Duration::from_millis((last.ended_ms + SETTLE_MS - now_ms()).max(0).unsigned_abs()));
+        }
     }
 
     fn ensure_monitoring(&self, site: &Site) -> Result<()> {

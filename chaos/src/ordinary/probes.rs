@@ -50,6 +50,14 @@ impl Probes {
                 }
             });
         }
+        let mut client = subject.client();
+        probes.repeat(REQUEST_INTERVAL, recorder, move |recorder| {
+            // The other probes count the requests that fail.
+            let mixed = api::query(&mut client, "timestamp(weight) != timestamp(fault)", now_ms()).and_then(complete);
+            if mixed.is_ok_and(|mixed| !mixed.is_empty()) {
+                recorder.lock().mixed_ms.push(now_ms());
+            }
+        });
         for machine in &subject.machines {
             let mut client = machine.client();
             probes.repeat(PROBLEMS_INTERVAL, recorder, move |recorder| {

@@ -81,6 +81,14 @@ fn a_target_that_is_never_scraped_or_no_longer_is_found() {
 }
 
 #[test]
+fn scrapes_may_mix_only_while_a_node_is_away_or_stalls() {
+    check(Kind::Restart, |history| history.mixed_ms.push(45_000), &[]);
+    check(Kind::Stall, |history| history.mixed_ms.push(45_000), &[]);
+    check(Kind::Label, |history| history.mixed_ms.push(45_000), &["whole scrapes"]);
+    check(Kind::Restart, |history| history.mixed_ms.push(70_000), &["whole scrapes"]);
+}
+
+#[test]
 fn a_sum_may_differ_only_while_targets_change() {
     check(Kind::AddJob, |history| history.subject.sums[0].samples[45].1 = 2.0, &[]);
     check(Kind::AddJob, |history| history.subject.sums[0].samples[70].1 = 2.0, &["sums"]);
