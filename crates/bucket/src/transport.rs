@@ -89,7 +89,7 @@ pub(crate) async fn receive(
     Ok(whole)
 }
 
-/// The kind tells the library whether to retry.
+/// `object_store` repeats a request that fails with either of these kinds.
 fn request_error(error: FetchError) -> HttpError {
     let kind = match error.cause() {
         FetchCause::Connection => HttpErrorKind::Request,

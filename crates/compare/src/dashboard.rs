@@ -162,8 +162,8 @@ pub(crate) fn target_query(panel: &str, ref_id: &Value, target: &Value) -> Optio
     })
 }
 
-/// The type of a data source that is not Prometheus. If the file has no type, only the name tells Loki from Prometheus:
-/// the queries of both are called `expr`.
+/// The type of a data source, unless it is Prometheus. Loki also keeps its queries in `expr`, so a data source without a
+/// type is recognised by its name.
 pub(crate) fn foreign_datasource(kind: &str, name: &str) -> Option<String> {
     // `datasource` is the type of a panel with mixed data sources.
     if matches!(kind, "" | "datasource") {

@@ -73,7 +73,7 @@ impl VariableResolver<'_> {
         self.selection_at(name, 0)
     }
 
-    /// Whether the variable lacks a value. An empty text that somebody has chosen is a value.
+    /// Whether the variable lacks a value. An empty text counts as a value if the user or the dashboard has set it.
     pub(crate) fn is_empty(&self, name: &str, selection: &VariableSelection) -> bool {
         let is_chosen = self.overrides.contains_key(name)
             || self.definitions.get(name).is_some_and(|variable| {

@@ -46,6 +46,13 @@ async fn a_connection_with_an_incomplete_head_is_closed() {
 }
 
 #[tokio::test]
+async fn http2_clients_send_small_frames_so_that_slow_uploads_show_progress() {
+    let settings = response_to("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await;
+    // `SETTINGS_MAX_FRAME_SIZE` is 16 KiB.
+    assert!(settings.contains("\0\x05\0\0\x40\0"), "{settings:?}");
+}
+
+#[tokio::test]
 async fn http2_accepts_urls_as_long_as_http1() {
     let (address, _stop) = small_server(Duration::from_secs(60), &Process::default()).await;
     let config = config::HttpClientConfig::parse("{}", "").unwrap();

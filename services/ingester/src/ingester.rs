@@ -315,8 +315,8 @@ impl Ingester {
         *self.closed.lock()
     }
 
-    /// Tells the time from which no sample has left the head. A new disk has no record of that, so it is at most three
-    /// hours ago.
+    /// Returns a function for the time since which the head has all samples. That is at most three hours ago, because a
+    /// new disk does not know which ranges were freed before.
     pub fn head_start(self: &Arc<Self>, clock: model::Clock) -> model::Clock {
         let this = Arc::downgrade(self);
         Arc::new(move || {

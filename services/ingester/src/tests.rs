@@ -3,6 +3,7 @@ mod backlog;
 mod closing;
 mod compact;
 mod corruption;
+mod cuts;
 mod filling;
 mod groups;
 mod growth;

@@ -497,3 +497,14 @@ async fn batches_of_one_call_share_a_sync_and_each_has_its_own_reply() {
     // A WAL thread that is still awake takes the first batches early.
     assert!((1..10).contains(&(syncs() - before)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetch_over_a_slow_link_may_take_longer_than_other_calls() {
+    let mut group = TestGroup::new();
+    *group.network.fetch_duration.lock() = PULLING.timeout * 2;
+    assert!(group.write(&[0, 1], &[(1, NOW, 1.0)]).await);
+    let fetch_timeout = PullLimits::default().fetch_timeout;
+    (0..3).for_each(|n| group.pull_within(n, PullLimits { fetch_timeout, ..PULLING }));
+    group.settled().await;
+    assert_eq!(group.read(2).await.len(), 1);
+}

@@ -33,7 +33,7 @@ use crate::{Config, Ingester, ReportFilled};
 
 pub(super) const NOW: i64 = 1_700_000_000_000;
 /// Like the default, with shorter pauses.
-const PULLING: PullLimits = PullLimits {
+pub(super) const PULLING: PullLimits = PullLimits {
     interval: Duration::from_millis(5),
     delay: Duration::from_millis(1),
     timeout: Duration::from_millis(500),
@@ -159,6 +159,8 @@ pub(super) struct Network {
     pub(super) selects: AtomicUsize,
     /// Counts the lists, with which pulls begin.
     pub(super) lists: AtomicUsize,
+    /// The time that the reply to a fetch takes on the link.
+    pub(super) fetch_duration: Mutex<Duration>,
 }
 
 pub(super) struct TestGroup {
@@ -447,7 +449,9 @@ impl Member for Link {
         self.call(move |node| node.list(puller, entry, after))
     }
     fn fetch(&self, fetch: FetchRequest) -> RpcFuture<Option<FetchReply>> {
-        self.call(move |node| node.fetch(fetch))
+        let duration = *self.network.fetch_duration.lock();
+        let fetched = self.call(move |node| node.fetch(fetch));
+        if duration.is_zero() { fetched } else { tokio::time::sleep(duration).then(|()| fetched).boxed() }
     }
     fn snapshot(&self, entry: GroupEntry) -> RpcFuture<SnapshotReply> {
         self.call(move |node| node.snapshot(entry))

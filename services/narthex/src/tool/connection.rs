@@ -169,3 +169,18 @@ impl ToolConnection {
         timed.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tools_use_http1_whatever_the_file_says() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "enable_http2: true").unwrap();
+        for http_config_file in [None, Some(file.path().to_owned())] {
+            let flags = ConnectionFlags { http_config_file, tenant: None, token_file: None };
+            assert!(!flags.http_config().unwrap().enable_http2);
+        }
+    }
+}
