@@ -153,6 +153,8 @@ check('a filter selects single alerts, and keeps the view', async (page, { url }
   for (const [filter, count] of Object.entries({
     'env=prod -env=staging': 39,
     'severity="warning"': 40,
+    'host=web-3': 1,
+    'env=prod': 39,
     'host=web-37': 1,
   })) {
     await page.getByRole('searchbox').fill(filter);
@@ -177,6 +179,8 @@ check('filters flags, dashboards and label values', async (page, { api, url }) =
   await page.getByRole('row', { name: /env=prod/ }).click();
   await page.getByRole('link', { name: 'Query its series' }).click();
   await page.getByRole('region', { name: '{env="prod"}' }).waitFor();
+  // The link leads to an instant query, for which the other samples may be too old by now.
+  assert.ok((await remoteWrite(api, [[{ __name__: 'recent', zone: 'z1' }, 1]])).ok);
   await page.goto(`${url}series?show=labels&search=zone`);
   await page.getByRole('row', { name: /zone/ }).click();
   await page.getByRole('link', { name: 'Query its values' }).click();
@@ -284,7 +288,7 @@ check('keeps a range that was chosen before the first query, and a question mark
   await page.getByRole('button', { name: 'Run' }).click();
   await seeGraph(page);
   assert.equal(await page.getByLabel('Range').inputValue(), String(6 * 60 * MINUTE));
-  await page.goto(`${url}query?g0.expr=load{host=~"web-11?"}`);
+  await page.goto(`${url}query?g0.range_input=6h&g0.expr=load{host=~"web-11?"}`);
   await see(page, /^2 series in/);
 });
 

@@ -217,7 +217,8 @@ test('the headings of a CSV differ', () => {
 
 test('a filter takes words and matchers as people type them', () => {
   const labels = { job: 'node-shard', zone: 'zone-a', 'a.b': 'say "hi",\n{x} \\' };
-  const matches = (filter) => textFilter(filter)(['--web.listen', 'up{env="prod"} == 0'], labels);
+  const matches = (filter) =>
+    textFilter(filter)(['--web.listen', 'up{env="prod"} == 0', '/probe?module=http_2xx&x'], labels);
   const matching = [
     '',
     ' ',
@@ -225,7 +226,11 @@ test('a filter takes words and matchers as people type them', () => {
     'Node -zone-b',
     '--web.listen',
     '"== 0"',
-    'job=node',
+    'job=node-shard',
+    'job=',
+    'job!=node',
+    '-job=node',
+    'module=http_2xx',
     'job = "node-shard"',
     "JOB='NODE-shard'",
     'job="no',
@@ -245,9 +250,13 @@ test('a filter takes words and matchers as people type them', () => {
     '-zone-a',
     '--storage',
     'job="node"',
+    'job=node',
     'job=shard',
-    'job!=node',
-    '-job=node',
+    'job!=node-shard',
+    '-job=node-shard',
+    'module=http',
+    'env=pro',
+    'nv=prod',
     'job=~"node"',
     'job=~"("',
     'team=',

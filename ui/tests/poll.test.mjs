@@ -14,19 +14,22 @@ async function simulate({ mock }, { kind, takesSeconds, fails, forSeconds }) {
   mock.method(performance, 'now', () => second * 1e3);
   const requests = [];
   const results = [];
+  const oldAt = [];
   const load = () => {
     requests.push(second);
     return new Promise((resolve, reject) => setTimeout(fails ? reject : resolve, takesSeconds * 1e3, 'response'));
   };
-  const { stop } = poll(load, ({ value, error, isOverdue }) => value && !error && !isOverdue && results.push(second), {
-    kind,
-  });
+  const onState = ({ value, error, isOverdue, isOld }) => {
+    if (isOld) oldAt.push(second);
+    else if (value && !error && !isOverdue) results.push(second);
+  };
+  const { stop } = poll(load, onState, { kind });
   while (second++ < forSeconds) {
     mock.timers.tick(1e3);
     await new Promise(setImmediate);
   }
   stop();
-  return { requests, results };
+  return { requests, results, oldAt };
 }
 
 test('a page takes the first response of a slow server', async (context) => {
@@ -48,3 +51,15 @@ test('a query that fails at once is retried within seconds', async (context) => 
   const { requests } = await simulate(context, { kind: 'query', takesSeconds: 1, fails: true, forSeconds: 26 });
   assert.deepEqual(requests, [0, 2, 5, 9, 14, 20, 26]);
 });
+
+for (const [kind, takesSeconds, expected] of [
+  ['status', 1, []],
+  ['status', 8, [22, 40]],
+  ['costly', 2, [16]],
+  ['once', 2, []],
+]) {
+  test(`data that is refreshed is old after 14 s: ${kind}, ${takesSeconds} s`, async (context) => {
+    const { oldAt } = await simulate(context, { kind, takesSeconds, forSeconds: 45 });
+    assert.deepEqual(oldAt, expected);
+  });
+}

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Narthex } from './lab/narthex.mjs';
-import { describePage, isWiderThanScreen, PHONE, queryPath, see, seeGraph, until } from './lab/page-test.mjs';
+import { copy, describePage, isWiderThanScreen, PHONE, queryPath, see, seeGraph, until } from './lab/page-test.mjs';
 import { remoteWrite } from './lab/remote-write.mjs';
 
 const RULES = `
@@ -49,7 +49,6 @@ async function start() {
 const check = describePage(start, (narthex) => narthex.remove());
 
 check('tries a query as an alert, follows its changes, and copies the rule', async (page, { url }) => {
-  await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
   await page.goto(url + queryPath('queue_length > 5', { range_input: '1h' }));
   await page.getByRole('button', { name: 'Try as an alert' }).click();
   await see(page, 'It would have fired 2 times, for 7 min in all.');
@@ -59,8 +58,7 @@ check('tries a query as an alert, follows its changes, and copies the rule', asy
   await page.keyboard.press('Enter');
   await see(page, 'It would have fired once, for 2 min.');
   await page.reload();
-  await page.getByRole('button', { name: 'Copy as YAML' }).click();
-  const copied = await page.evaluate(() => navigator.clipboard.readText());
+  const copied = await copy(page, 'Copy as YAML');
   assert.match(
     copied,
     /\n {6}- alert: NameIt\n {8}expr: "queue_length > 5"\n {8}for: 8m\n {8}labels:\n {10}severity: /,

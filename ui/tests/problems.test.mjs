@@ -127,7 +127,7 @@ check('lists the problems of a cluster, the worst first, with a badge of its col
   await answer(page, { 'status/problems': { data } });
   await page.goto(`${url}cluster`);
   await see(page, 'Narthex has 7 problems.');
-  const notes = await page.locator('.note').allTextContents();
+  const notes = await page.locator('main .note').allTextContents();
   assert.deepEqual(
     notes.map((text) => text.split('.')[0] + '.'),
     [...new Set(data.map(({ description }) => description))],

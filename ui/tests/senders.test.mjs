@@ -99,7 +99,7 @@ for (const screen of [DESKTOP, PHONE]) {
 
 check('a kept alert says why, and the badge of Targets leaves out the targets of sites', async (page, { url }) => {
   await page.goto(`${url}alerts`);
-  assert.equal(await page.locator('a[href=targets] .badge').textContent(), '1 down');
+  await page.getByRole('link', { name: 'Targets 1 down', exact: true }).waitFor();
   await page.getByRole('link', { name: 'Senders 3 overdue' }).waitFor();
   await page.getByText('checkoutSlow3', { exact: true }).click();
   await rows(page, 'Alerts').getByText('Held', { exact: true }).click();

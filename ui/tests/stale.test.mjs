@@ -38,21 +38,30 @@ const check = describePage(start, async (narthex) => {
 
 const OLD = 'This page shows old data';
 
-/** Runs in the page. Counts the requests whose response it has not read yet. */
-function countPending() {
-  window.pendingCount = 0;
-  const counted = (original) =>
-    function (...parameters) {
-      window.pendingCount++;
-      return original.apply(this, parameters).finally(() => window.pendingCount--);
-    };
-  window.fetch = counted(window.fetch);
-  Response.prototype.text = counted(Response.prototype.text);
+/** Runs in the page. Gives each request an ID, and lists those whose response the page has not read yet. */
+function trackRequests() {
+  window.pendingIds = new Set();
+  window.requestedPaths = [];
+  const { fetch } = window;
+  window.fetch = async (path, options) => {
+    const id = crypto.randomUUID();
+    window.pendingIds.add(id);
+    window.requestedPaths.push(path);
+    const end = () => window.pendingIds.delete(id);
+    const headers = { ...options.headers, 'x-request-id': id };
+    const response = await fetch(path, { ...options, headers }).catch((error) => {
+      end();
+      throw error;
+    });
+    const text = response.text.bind(response);
+    return Object.assign(response, { text: () => text().finally(end) });
+  };
 }
 
 /** Waits until only hanging requests are pending. */
 function settle(page) {
-  return until(async () => (await page.evaluate(() => window.pendingCount)) === proxy.hangingCount);
+  const pendingIds = () => page.evaluate(() => [...window.pendingIds]);
+  return until(async () => (await pendingIds()).every((id) => proxy.hangingIds.has(id)));
 }
 
 async function pass(page, ms) {
@@ -61,9 +70,9 @@ async function pass(page, ms) {
 }
 
 /** Opens a page, and stops its clock just after a refresh. So each response takes no time, however busy the machine is. */
-async function openPaused(page, path, text) {
+async function openAndPause(page, path, text) {
   proxy.heal();
-  await page.addInitScript(countPending);
+  await page.addInitScript(trackRequests);
   await page.clock.install();
   await page.goto(proxy.url + path);
   await see(page, text);
@@ -71,6 +80,10 @@ async function openPaused(page, path, text) {
   await page.clock.pauseAt(Date.now() + 300e3);
   await settle(page);
   await pass(page, 300e3);
+}
+
+async function openPaused(page, path, text) {
+  await openAndPause(page, path, text);
   await seeCurrent(page);
 }
 
@@ -116,6 +129,15 @@ for (const [path, text, route] of PAGES) {
   });
 }
 
+check('the link of an alert opens its graph while the rules fail, and asks for them again', async (page) => {
+  proxy.fail('fails', /^rules/);
+  await page.goto(proxy.url + queryPath('node_load1', { tab: '1' }));
+  await seeGraph(page);
+  const retried = page.waitForResponse((response) => response.url().includes('/api/v1/rules') && response.ok());
+  proxy.heal();
+  await retried;
+});
+
 check('a page whose first response fails loads by itself', async (page) => {
   proxy.fail('cuts', /^rules/);
   await page.goto(`${proxy.url}alerts`);
@@ -137,7 +159,7 @@ check('the title of a hidden Alerts page counts a new alert', async (page, narth
   await until(async () => {
     await page.clock.fastForward(1000);
     return (await page.title()).startsWith('(1) Alerts');
-  }, 60_000);
+  });
 });
 
 check('a badge does not claim that nothing fires while a ruler does not respond', async (page, { url }) => {
@@ -150,32 +172,55 @@ check('a badge does not claim that nothing fires while a ruler does not respond'
   await badge.waitFor();
 });
 
-check('the Alerts badge loads a long list only if the series cannot stand in for it', async (page) => {
-  let [own, foreign, listCount] = [3000, 0, 0];
-  const respond = (route, data) => route.fulfill({ json: { status: 'success', data } });
-  await page.route('**/api/v1/alerts', (route) => {
-    listCount++;
-    return respond(route, { alerts: Array(own).fill({ state: 'firing' }) });
-  });
-  await page.route('**/api/v1/query', (route) => {
-    if (!route.request().postData().includes('ALERTS')) return route.fallback();
-    return respond(route, { resultType: 'vector', result: [{ metric: {}, value: [0, String(own + foreign)] }] });
-  });
+check('a view that is slow to load says within 15 s that its data is old, and recovers', async (page) => {
+  await openPaused(page, 'series', 'node_cpu_seconds_total');
+  // One response takes 3 s, so the next request follows after a minute.
+  let held;
+  await page.route('**/status/tsdb?*', (route) => (held = route), { times: 1 });
+  await page.clock.fastForward(10e3);
+  await until(() => held);
+  await page.clock.fastForward(3e3);
+  await held.continue();
+  await settle(page);
+  const { y } = await page.locator('.headline').boundingBox();
+  proxy.fail('fails', /^status\/tsdb/);
+  await pass(page, 14e3);
+  await see(page, OLD);
+  await see(page, 'It is slow to load');
+  assert.equal((await page.locator('.headline').boundingBox()).y, y);
+  if (process.env.SHOTS) await page.screenshot({ path: `${process.env.SHOTS}/slow.png` });
+  proxy.heal();
+  await pass(page, 46e3);
+  await seeCurrent(page);
+});
+
+check('the Alerts badge follows a long list at once, whatever the series ALERTS say', async (page) => {
+  let count = 3000;
+  await page.route('**/api/v1/alerts', (route) =>
+    route.fulfill({ json: { status: 'success', data: { alerts: Array(count).fill({ state: 'firing' }) } } }),
+  );
   await openPaused(page, 'flags', '--config.file');
-  const listsAfter = async (ms) => {
-    listCount = 0;
-    await pass(page, ms);
-    await page.getByRole('link', { name: `Alerts ${own} firing` }).waitFor();
-    return listCount;
-  };
-  assert.equal(await listsAfter(10e3), 0);
-  own++;
-  assert.equal(await listsAfter(10e3), 0);
-  foreign = 5;
-  assert.equal(await listsAfter(120e3), 1);
-  assert.equal(await listsAfter(10e3), 0);
-  own++;
-  assert.equal(await listsAfter(10e3), 1);
+  for (count of [3001, 2000, 0]) {
+    await pass(page, 10e3);
+    await page.getByRole('link', { name: count ? `Alerts ${count} firing` : 'Alerts', exact: true }).waitFor();
+  }
+});
+
+check('the Targets badge asks the scrapers if its query lacks data', async (page, { url }) => {
+  const respond = (path, data, warnings) =>
+    page.route(`**/api/v1/${path}`, (route) => route.fulfill({ json: { status: 'success', data, warnings } }));
+  await respond('query', { resultType: 'vector', result: [] }, ['group 0 has not responded']);
+  await respond('targets?*', { activeTargets: [{}, {}] });
+  await page.goto(`${url}flags`);
+  await page.getByRole('link', { name: 'Targets 2 down' }).waitFor();
+});
+
+check('the Alerts page makes at most 35 requests a minute', async (page) => {
+  await openPaused(page, 'alerts', '1 rule is evaluated.');
+  await page.evaluate(() => (window.requestedPaths = []));
+  for (let seconds = 0; seconds < 60; seconds += 5) await pass(page, 5e3);
+  const paths = await page.evaluate(() => window.requestedPaths);
+  assert.ok(paths.length <= 35, paths.join('\n'));
 });
 
 check(
@@ -230,12 +275,11 @@ check('a filter of dropped targets ignores the case of a job', async (page, { ur
 });
 
 check('a graph says within 15 s that its server hangs', async (page) => {
-  proxy.heal();
-  await page.clock.install();
-  await page.goto(proxy.url + queryPath('node_load1', { range_input: '5m' }));
-  await seeGraph(page);
+  await openAndPause(page, queryPath('node_load1', { range_input: '5m' }), /^1 series in/);
+  await page.locator('.banner').waitFor({ state: 'hidden' });
   proxy.fail('hangs', /./);
-  await page.clock.runFor(15e3);
+  await pass(page, 10e3);
+  await pass(page, 4900);
   await see(page, OLD);
   await page.getByRole('link', { name: 'Alerts ?' }).waitFor();
 });
@@ -288,7 +332,7 @@ check('completes a metric that is newer than the page, and the values after the 
   const ids = [...Array.from({ length: 1100 }, (_, i) => `a${i}`), 'z.last'];
   const series = ids.map((id) => [{ __name__: 'just_pushed', id }, 1]);
   assert.ok((await remoteWrite(narthex.api, series)).ok);
-  await until(() => proposes('just_p', 'just_pushed'), 60_000);
+  await until(() => proposes('just_p', 'just_pushed'));
   await until(() => proposes('just_pushed{id="z.l', 'z.last'));
 });
 
@@ -302,6 +346,6 @@ check('Dropped and Configuration follow a reload of the server', async (page, na
     await until(async () => {
       if (await page.getByText(name).count()) return true;
       await page.clock.fastForward(2000);
-    }, 60_000);
+    });
   }
 });

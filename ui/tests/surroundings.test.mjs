@@ -61,7 +61,7 @@ const check = describePage(start, async (narthex) => {
 const rows = (page, name) => page.getByRole('treegrid', { name, exact: true }).locator('.body .row');
 
 check('shows the pods of Kubernetes, and blames only the rule that drops one', async (page, narthex) => {
-  await until(() => hasResult(narthex, 'count(up == 1) == 2'), 60_000);
+  await until(() => hasResult(narthex, 'count(up == 1) == 2'));
   await page.goto(`${narthex.url}targets`);
   await see(page, 'All 2 targets are up.');
   await page.getByRole('row', { name: /^Up node 1/ }).click();
@@ -72,7 +72,12 @@ check('shows the pods of Kubernetes, and blames only the rule that drops one', a
   const verdicts = await page.locator('.detail li > :last-child').allTextContents();
   assert.deepEqual(verdicts, ['drops the target', 'not reached', 'not reached', 'not reached']);
 
-  for (const path of ['targets?search=job%3D%22node%22', 'targets?pool=node', 'targets?search={pod=~"web-.*"}']) {
+  for (const path of [
+    'targets?search=job=node',
+    'targets?search=job%3D%22node%22',
+    'targets?pool=node',
+    'targets?search={pod=~"web-.*"}',
+  ]) {
     await page.goto(narthex.url + path);
     await page.getByRole('row', { name: /web-1/ }).waitFor();
     assert.equal(await rows(page, 'Targets').count(), 1, path);
@@ -81,13 +86,13 @@ check('shows the pods of Kubernetes, and blames only the rule that drops one', a
   await page.reload();
   await page.getByRole('row', { name: /web-1/ }).waitFor();
   kubernetes.addPod('web-2', { app: 'web' }, exporter.address().port);
-  await until(() => hasResult(narthex, 'up{pod="web-2"}'), 60_000);
+  await until(() => hasResult(narthex, 'up{pod="web-2"}'));
   await page.clock.fastForward(10e3);
   await page.getByRole('row', { name: /web-2/ }).waitFor();
 });
 
 check('draws data that is only in blocks, and tries an alert on it', async (page, narthex) => {
-  await until(() => hasResult(narthex, 'last_over_time(old_queue[1w])'), 60_000);
+  await until(() => hasResult(narthex, 'last_over_time(old_queue[1w])'));
   await page.goto(narthex.url + queryPath('old_queue > 5', { range_input: '1w' }));
   await seeGraph(page);
   await page.getByRole('row', { name: /archive/ }).waitFor();
@@ -104,7 +109,7 @@ check('draws data that is only in blocks, and tries an alert on it', async (page
 if (findAlertmanager() || process.env.CI) {
   check('follows an alert to a real Alertmanager and back, and says when that is gone', async (page, { api, url }) => {
     const hasDelivery = async (state) => (await (await fetch(`${api}/api/v1/rules`)).text()).includes(`"${state}"`);
-    await until(() => hasDelivery('taken'), 60_000);
+    await until(() => hasDelivery('taken'));
     await page.goto(`${url}alerts`);
     await see(page, `Alertmanagers: ${alertmanager.address}.`);
     await page.getByRole('row', { name: /Busy/ }).click();
@@ -118,7 +123,7 @@ if (findAlertmanager() || process.env.CI) {
     await seeGraph(page);
 
     await alertmanager.stop();
-    await until(() => hasDelivery('failed'), 60_000);
+    await until(() => hasDelivery('failed'));
     await page.goto(alertsPage);
     await see(page, /The last notification of \d alerts? failed/);
   });

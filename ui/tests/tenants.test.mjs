@@ -5,7 +5,17 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { DESKTOP, describePage, isWiderThanScreen, PHONE, queryPath, see, seeGraph, until } from './lab/page-test.mjs';
+import {
+  copy,
+  DESKTOP,
+  describePage,
+  isWiderThanScreen,
+  PHONE,
+  queryPath,
+  see,
+  seeGraph,
+  until,
+} from './lab/page-test.mjs';
 import { startReverseProxy } from './lab/reverse-proxy.mjs';
 import { ODD_TENANT, ODD_TEXT, OPERATOR, startTenantServers, TOKENS, writeSamples } from './lab/tenant-servers.mjs';
 
@@ -318,16 +328,13 @@ check('clears the page when its token is revoked, and stops asking', async (page
 check(
   'copies a curl command that signs in as the page does',
   async (page, { closed: { url } }) => {
-    await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
     await page.goto(`${url}metrics`);
     await page.goto(`${url + queryPath('stock', { tab: 'table' })}&tenant=team-a`);
     await see(page, 'apples');
-    const asked = page.waitForResponse(/query=1$/);
     await page.getByText('More').click();
-    await asked;
-    await page.getByRole('button', { name: 'Copy as curl' }).click();
-    await see(page, 'Copied');
-    const command = await page.evaluate(() => navigator.clipboard.readText());
+    // The open menu finds out whether the browser sends a password.
+    let command;
+    await until(async () => (command = await copy(page, 'Copy as curl')).includes('$LOGIN'));
     const env = { ...process.env, LOGIN: `${OPERATOR.username}:${OPERATOR.password}` };
     assert.match((await promisify(execFile)('sh', ['-c', command], { env })).stdout, /apples/);
   },

@@ -9,6 +9,8 @@ export interface Freshness {
   oldestMs?: number;
   /** The oldest data whose refresh has failed or is overdue. */
   stale?: Source;
+  /** Whether some data is old, perhaps only because it takes long to load. */
+  isOld?: boolean;
   /** Whether the first response for a part of the page is overdue. */
   isWaiting: boolean;
 }
@@ -26,6 +28,7 @@ export function reportFreshness(id: symbol, source: Source | undefined): void {
   freshness.set({
     oldestMs: shown[0]?.receivedMs,
     stale: shown.find(({ error, isOverdue }) => error || isOverdue),
+    isOld: shown.some(({ isOld }) => isOld),
     isWaiting: all.some(({ receivedMs, error, isOverdue }) => !receivedMs && !error && isOverdue),
   });
 }

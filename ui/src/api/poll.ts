@@ -4,6 +4,8 @@ import { ApiError, noResponse } from './request';
 export const REFRESH_MS = 10e3;
 /** How much longer than the last one a request may take before the data counts as old. */
 export const OVERDUE_MS = 4e3;
+/** From this age on, the page says that data is old, even if no request has failed. */
+const OLD_MS = REFRESH_MS + OVERDUE_MS;
 const TIMEOUT_MS = 10e3;
 /** A page has no data before its first response, so a slow one is worth the wait. */
 const FIRST_TIMEOUT_MS = 30e3;
@@ -37,6 +39,8 @@ export interface PollState<T> {
   error?: ApiError;
   /** The pending request takes unusually long. */
   isOverdue?: boolean;
+  /** The result has aged during a long pause or a long request. */
+  isOld?: boolean;
 }
 
 export interface Poller {
@@ -63,6 +67,7 @@ export function poll<T>(
   let pending: AbortController | undefined;
   let shown: AbortController | undefined;
   let timers: ReturnType<typeof setTimeout>[] = [];
+  let ageTimer: ReturnType<typeof setTimeout> | undefined;
   let isDue = false;
   let failures = 0;
   let usualMs = 0;
@@ -104,6 +109,9 @@ export function poll<T>(
     [failures, usualMs] = [0, durationMs];
     allowTwice(durationMs);
     refreshAfter(durationMs);
+    clearTimeout(ageTimer);
+    // A request that only waits for a hidden tab starts as soon as the tab is seen.
+    if (isRefreshed) ageTimer = setTimeout(() => isDue || update({ ...state, isOld: true }), OLD_MS);
     update({ value, receivedMs: Date.now() });
   };
   const fail = (error: ApiError, durationMs: number) => {
@@ -135,6 +143,7 @@ export function poll<T>(
     stop: () => {
       document.removeEventListener('visibilitychange', startIfVisible);
       cancel();
+      clearTimeout(ageTimer);
       shown?.abort();
     },
     retry: () => (state.error?.isTransient || state.isOverdue) && start(),

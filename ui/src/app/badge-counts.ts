@@ -1,5 +1,6 @@
 // The numbers beside the names of the pages. They come from the same routes as the pages.
 import { useEffect } from 'preact/hooks';
+import type { Alert } from '../alerts/rules-response';
 import { poll, type PollState } from '../api/poll';
 import { BACKGROUND, request } from '../api/request';
 import type { QueryData } from '../api/types';
@@ -7,10 +8,7 @@ import { countOverdue, type Senders } from '../senders/senders-response';
 import type { TargetsResponse } from '../targets/targets-response';
 import type { Session } from '../tenants/session';
 import { isAllTenants } from '../tenants/tenant-choice';
-import { firingCounter } from './firing-count';
 import { Observable } from './observable';
-
-const countFiring = firingCounter();
 
 const COUNTERS = { targets: countTargetsDown, alerts: countAlertsFiring, senders: countSitesOverdue };
 
@@ -38,15 +36,18 @@ export function watchBadgeCounts({ chosen }: Session): () => void {
   const hasOneTenant = chosen.length <= 1 && !isAllTenants(chosen);
   const areas: Counted[] = hasOneTenant ? ['targets', 'alerts', 'senders'] : ['targets', 'alerts'];
   const pollers = areas.map((area) => {
+    // A page is not refreshed in a hidden tab.
+    const countOfPage = () => (area === countedByPage?.area && !document.hidden ? countedByPage.count : undefined);
+    const load = async (signal: AbortSignal) => countOfPage() ?? COUNTERS[area](signal);
     const onState = ({ value, error, isOverdue }: PollState<Count | undefined>) => {
-      // A page is not refreshed in a hidden tab.
-      if (area === countedByPage?.area && !document.hidden) return setCount(area, countedByPage.count);
+      const ofPage = countOfPage();
+      if (ofPage !== undefined) return setCount(area, ofPage);
       // Most servers have no sites, so none can be overdue.
       if (area === 'senders' && value === undefined) return setCount(area, 0);
       setCount(area, error?.isTransient || error?.kind === 'timeout' || isOverdue ? '?' : (value ?? 0));
     };
     // The title of a hidden tab shows only the alerts.
-    return poll(COUNTERS[area], onState, { kind: area === 'alerts' ? 'probe' : 'status' });
+    return poll(load, onState, { kind: area === 'alerts' ? 'probe' : 'status' });
   });
   return () => pollers.forEach(({ stop }) => stop());
 }
@@ -67,15 +68,16 @@ export function useBadgeCount(area: Counted, found: number | undefined, warnings
 /** The query costs next to nothing, but also finds the targets of senders. */
 async function countTargetsDown(signal: AbortSignal): Promise<Count> {
   const down = await request<QueryData>('query', { query: 'count(up == 0)' }, signal, BACKGROUND);
-  if (!down.data.result.length) return 0;
+  if (!down.data.result.length && !down.warnings.length) return 0;
   const params = { state: 'active', health: 'down', discoveredLabels: 'false' };
   const { data, warnings } = await request<TargetsResponse>('targets', params, signal);
   return unlessPartial(data.activeTargets.length, warnings);
 }
 
+/** Only the list is exact: senders write the series `ALERTS` too. */
 async function countAlertsFiring(signal: AbortSignal): Promise<Count> {
-  const { count, warnings } = await countFiring(signal);
-  return unlessPartial(count, warnings);
+  const { data, warnings } = await request<{ alerts: Alert[] }>('alerts', {}, signal);
+  return unlessPartial(data.alerts.filter(({ state }) => state === 'firing').length, warnings);
 }
 
 /** Undefined without sites. */

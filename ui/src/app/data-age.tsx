@@ -27,19 +27,33 @@ export function DataAge() {
 
 /** Says that the data is old, and why. */
 export function StaleBanner({ health }: { health: ServerHealth }) {
-  const { oldestMs, stale, isWaiting } = useObservable(freshness);
+  const { oldestMs, stale, isOld, isWaiting } = useObservable(freshness);
   const reason = describeHealth(health) ?? (stale && (stale.error ?? noResponse()).message);
+  if (!reason && isOld) {
+    return (
+      <div class="banner floating">
+        <Note>
+          <OldData sinceMs={oldestMs!} />
+          It is slow to load, so it is refreshed less often.
+        </Note>
+      </div>
+    );
+  }
   if (!reason && !isWaiting) return null;
   const sinceMs = health.state === 'ready' ? stale?.receivedMs : oldestMs;
   return (
     <div class="banner">
       <Note tone={sinceMs ? 'warn' : 'wait'}>
-        {sinceMs && <b>This page shows old data, from {formatClock(sinceMs)}. </b>}
+        {sinceMs && <OldData sinceMs={sinceMs} />}
         {sinceMs ? 'It retries by itself. ' : ''}
         <bdi>{reason ?? 'Narthex has not responded yet.'}</bdi>
       </Note>
     </div>
   );
+}
+
+function OldData({ sinceMs }: { sinceMs: number }) {
+  return <b>This page shows old data, from {formatClock(sinceMs)}. </b>;
 }
 
 function describeHealth({ state, replayed }: ServerHealth): string | undefined {

@@ -21,6 +21,9 @@ export const serverHealth = new Observable<ServerHealth>(READY);
 /** Counts how often the server came back; whoever lost a request then asks again. */
 export const serverReturns = new Observable(0);
 
+/** An operator's page also polls the list of problems, and starts a probe when that fails. */
+const OPERATOR_PROBE_EVERY_MS = 60e3;
+
 let probe: Poller | undefined;
 
 /** Asks for as long as the page is open. */
@@ -40,7 +43,7 @@ export function watchServerHealth(session: Session): void {
     if (state === 'ready' && wasAway) serverReturns.set(serverReturns.value + 1);
     wasAway = Boolean(error?.passes);
   };
-  probe = poll(load, onState, { kind: 'probe' });
+  probe = poll(load, onState, { kind: 'probe', everyMs: session.isOperator ? OPERATOR_PROBE_EVERY_MS : undefined });
 }
 
 async function readRoles({ isOperator }: Session, signal: AbortSignal): Promise<ServerHealth> {

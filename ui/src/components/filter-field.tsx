@@ -2,7 +2,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import { keepingOpenRows } from './open-row';
 
 const DELAY_MS = 80;
-const SYNTAX = 'word  -word  "a phrase"  label=prefix  label="value"  label!="value"  label=~"regex"';
+const SYNTAX = 'word  -word  "a phrase"  label=value  label!=value  label=~"regex"';
 
 interface FilterFieldProps {
   name: string;

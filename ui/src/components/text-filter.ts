@@ -1,6 +1,6 @@
 // The syntax of all filter fields. docs/guides/web-page.md describes it.
 import type { Labels } from '../api/types';
-import { labelName, quote } from '../format/labels';
+import { labelName, quote, regexOf } from '../format/labels';
 
 /** One condition of a filter. `contains` has no label. The server takes the same as `droppedFilter`. */
 export type Term = [label: string, test: 'contains' | 'prefix' | 'equal' | 'regex', value: string, isNegated: boolean];
@@ -18,18 +18,19 @@ const TERM = new RegExp(`(-(?!-))?(?:${MATCHER}|(${QUOTED}|${BARE}+))`, 'gu');
 export function parseFilter(filter: string): Term[] {
   return [...filter.matchAll(TERM)].map(([, minus, name, operator, value, word]): Term => {
     if (word) return ['', 'contains', unquote(word).text, Boolean(minus)];
-    const { text, isClosed } = unquote(value);
+    const { text, isUnfinished } = unquote(value);
     const pattern = text.replace(/^\(\?i\)/, '');
     const isNegated = Boolean(minus) !== operator.startsWith('!');
     if (operator.endsWith('~') && compile(pattern)) return [unquote(name).text, 'regex', pattern, isNegated];
-    return [unquote(name).text, isClosed ? 'equal' : 'prefix', text, isNegated];
+    return [unquote(name).text, isUnfinished ? 'prefix' : 'equal', text, isNegated];
   });
 }
 
-function unquote(token: string): { text: string; isClosed: boolean } {
+/** A value is unfinished before its first letter and before its last quote. */
+function unquote(token: string): { text: string; isUnfinished: boolean } {
   const [, mark, inner, end] = token.match(/^(`)([^`]*)(`?)$/) ?? token.match(/^(["'])((?:\\.|.)*?)(\1?)$/s) ?? [];
-  if (!mark) return { text: token, isClosed: false };
-  return { text: mark === '`' ? inner : inner.replace(ESCAPE, unescape), isClosed: Boolean(end) };
+  if (!mark) return { text: token, isUnfinished: !token };
+  return { text: mark === '`' ? inner : inner.replace(ESCAPE, unescape), isUnfinished: !end };
 }
 
 /** Other backslashes stay, so that `"\d+"` works. */
@@ -69,16 +70,16 @@ function finderOf([label, test, value]: Term): (text: string, labels: [string, s
   const regex = test === 'regex' ? compile(value) : undefined;
   const accepts = (found: string) =>
     regex ? regex.test(found) : test === 'equal' ? found === wanted : found.startsWith(wanted);
-  // A row without the label may have the matcher in a text, such as an expression.
-  const spellings = {
-    prefix: [`${name}=${wanted}`, `${name}="${wanted}`],
-    equal: [`${name}="${wanted}"`],
-    regex: [`${name}=~"${wanted}"`],
-  }[test];
+  // A row without the label may have the matcher in a text, such as an expression or a URL.
+  const literal = regexOf(wanted);
+  const spelling = { prefix: `"?${literal}`, equal: `("${literal}"|${literal}(?![\\w.:"~-]))`, regex: `~"${literal}"` }[
+    test
+  ];
+  const inText = new RegExp(`(?<!\\w)${regexOf(name)}=${spelling}`);
   return (text, labels) => {
     const found = labels.filter(([other]) => other.toLowerCase() === name);
     if (found.length) return found.some(([, one]) => accepts(one.toLowerCase()));
-    return (test !== 'prefix' && accepts('')) || spellings.some((spelling) => text.includes(spelling));
+    return (test !== 'prefix' && accepts('')) || inText.test(text);
   };
 }
 

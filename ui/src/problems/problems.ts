@@ -3,6 +3,7 @@ import { reportFreshness } from '../api/freshness';
 import { poll, type PollState } from '../api/poll';
 import { request } from '../api/request';
 import { Observable, useObservable } from '../app/observable';
+import { checkServerHealth } from '../app/server-health';
 import type { Tone } from '../components/state';
 
 export interface Problem {
@@ -20,8 +21,6 @@ export interface Problem {
 
 export const TONES: Record<Problem['severity'], Tone> = { critical: 'bad', warning: 'warn', info: 'none' };
 
-const ASK_EVERY_MS = 5e3;
-
 /** Worst first. Undefined while the server does not tell. */
 export const problems = new Observable<Problem[] | undefined>(undefined);
 
@@ -32,8 +31,9 @@ export function watchProblems(): void {
   const onState = (state: PollState<Problem[]>) => {
     problems.setIfChanged(state.value);
     reportFreshness(source, state);
+    if (state.error?.passes || state.isOverdue) checkServerHealth();
   };
-  poll(load, onState, { kind: 'probe', everyMs: ASK_EVERY_MS });
+  poll(load, onState, { kind: 'probe' });
 }
 
 export function seriousOf(list: Problem[] = []): Problem[] {

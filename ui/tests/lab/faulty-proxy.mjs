@@ -15,14 +15,12 @@ export async function startFaultyProxy(target) {
     const [, route] = request.url.split('?')[0].split('/api/v1/');
     if (!route || !broken?.route.test(route)) return forward(target, request, response, request.url);
     FAULTS[broken.fault](response);
-    if (broken.fault !== 'hangs') return;
-    proxy.hangingCount++;
-    response.on('close', () => proxy.hangingCount--);
+    if (broken.fault === 'hangs') proxy.hangingIds.add(request.headers['x-request-id']);
   });
   await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
   const proxy = {
     url: `http://127.0.0.1:${server.address().port}/`,
-    hangingCount: 0,
+    hangingIds: new Set(),
     fail: (fault, route) => (broken = { fault, route }),
     /** Requests that hang go on hanging. */
     heal: () => (broken = undefined),

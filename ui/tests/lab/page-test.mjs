@@ -3,6 +3,9 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { launchBrowser } from './browser.mjs';
 
+/** Generous, because only a failing test waits this long, and a busy machine must not fail one. */
+const WAIT_MS_MAX = 60_000;
+
 export const DESKTOP = { viewport: { width: 1280, height: 860 } };
 export const PHONE = { viewport: { width: 360, height: 740 }, isMobile: true, hasTouch: true };
 
@@ -24,7 +27,7 @@ export function describePage(start, stop) {
     test(name, async () => {
       const context = await browser.newContext(options);
       const page = await context.newPage();
-      page.setDefaultTimeout(20_000);
+      page.setDefaultTimeout(WAIT_MS_MAX);
       const complaints = watch(page);
       try {
         await run(page, server);
@@ -88,7 +91,7 @@ export async function copy(page, name) {
 }
 
 /** Waits until `isTrue()` says so. */
-export async function until(isTrue, msMax = 20_000) {
+export async function until(isTrue, msMax = WAIT_MS_MAX) {
   for (const end = Date.now() + msMax; !(await isTrue());) {
     if (Date.now() > end) throw new Error(`not true after ${msMax} ms: ${isTrue}`);
     await new Promise((resolve) => setTimeout(resolve, 100));

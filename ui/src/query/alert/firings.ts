@@ -1,9 +1,9 @@
 // The rules behind the link of an alert. The link is Prometheus', and has only the expression.
-import { useEffect, useState } from 'preact/hooks';
 import { episodeParameters, type Episode } from '../../alerts/episodes';
 import { listRules, type AlertingRule, type Rule, type RuleGroup } from '../../alerts/rules-response';
 import { request } from '../../api/request';
 import type { Labels } from '../../api/types';
+import { useLoad } from '../../api/use-api';
 import { DEFAULT_LENGTH_MS, LENGTHS_MS, type TimeRange } from '../time-range';
 
 export interface RuleFirings {
@@ -14,27 +14,20 @@ export interface RuleFirings {
 
 /** Rules with one expression differ in `for` or in labels, and are few. */
 const RULES_MAX = 5;
-/** The graph waits for its range no longer than this. */
-const TIMEOUT_MS = 3000;
+
+const NONE: RuleFirings[] = [];
 
 /** Undefined while it is not known. Empty if no rule has the expression, or the server does not tell. */
 export function useFirings(expression: string | undefined, run: number): RuleFirings[] | undefined {
-  const [loaded, setLoaded] = useState<{ expression: string; firings: RuleFirings[] }>();
-  useEffect(() => {
-    if (!expression) return;
-    const abort = new AbortController();
-    const giveUp = () => setLoaded((old) => (old?.expression === expression ? old : { expression, firings: [] }));
-    const timer = setTimeout(giveUp, TIMEOUT_MS);
-    loadFirings(expression, abort.signal).then(
-      (firings) => setLoaded({ expression, firings }),
-      () => abort.signal.aborted || giveUp(),
-    );
-    return () => {
-      clearTimeout(timer);
-      abort.abort();
-    };
-  }, [expression, run]);
-  return loaded?.expression === expression ? loaded?.firings : undefined;
+  const load = async (signal: AbortSignal) => ({
+    expression,
+    firings: expression ? await loadFirings(expression, signal) : undefined,
+  });
+  const { value, previous, error, isOverdue } = useLoad(expression ? [expression, run] : [], load, { kind: 'once' });
+  const loaded = value ?? previous;
+  if (loaded?.expression === expression) return loaded?.firings;
+  // The graph waits for its range no longer.
+  return error || isOverdue ? NONE : undefined;
 }
 
 async function loadFirings(expression: string, signal: AbortSignal): Promise<RuleFirings[]> {
