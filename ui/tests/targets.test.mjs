@@ -116,14 +116,16 @@ for (const [screen, options] of Object.entries({ desktop: DESKTOP, phone: PHONE 
 
   checkOn('fetches dropped targets in pages, and searches all of them', async (page, { url }) => {
     const sizes = [];
-    page.on('requestfinished', async (request) => {
-      if (request.url().includes('/api/v1/targets?')) sizes.push((await (await request.response()).body()).length);
+    await page.route('**/api/v1/targets?*', async (route) => {
+      const response = await route.fetch();
+      sizes.push((await response.body()).length);
+      await route.fulfill({ response });
     });
     await page.goto(`${url}service-discovery`);
     await page.getByRole('button', { name: 'Next' }).click();
     await see(page, '51 to 100 of 15,000');
     await look(page, 'dropped');
-    await page.locator('.filter').fill('POD=pod-1499 -pod-14990');
+    await page.locator('.filter').fill('-pod-14990 POD="pod-1499');
     await page.waitForFunction(() => document.querySelectorAll('.body .row').length === 10);
     await page.locator('.body .row').last().click();
     await see(page, 'drops the target');

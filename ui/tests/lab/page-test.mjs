@@ -32,6 +32,8 @@ export function describePage(start, stop) {
       try {
         await run(page, server);
       } finally {
+        // A refresh may be in the handler of a route, which fails when the page closes.
+        await page.unrouteAll({ behavior: 'ignoreErrors' });
         await context.close();
       }
       assert.deepEqual(complaints, []);
