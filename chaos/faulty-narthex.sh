@@ -27,7 +27,7 @@ for fault in $BREAK; do
     lose-samples:querier)
       address=$(printf '%s\n' "$@" | sed -n 's/^--web.listen-address=//p')
       while sleep 5 && kill -0 $$ 2>/dev/null; do
-        curl -s --noproxy '*' -d 'match[]=chaos_late' "http://$address/api/v1/admin/tsdb/delete_series" || true
+        curl -s --noproxy '*' -H 'X-Scope-OrgID: anonymous' -d 'match[]=chaos_late' "http://$address/api/v1/admin/tsdb/delete_series" || true
       done &
       ;;
     scrapes-need-rulers:scraper)

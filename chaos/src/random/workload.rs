@@ -232,7 +232,8 @@ impl Shared {
         let form = [("match[]", &*selector), ("start", &seconds(deletion.mint)), ("end", &seconds(deletion.maxt))];
         while !self.is_aborted.load(Ordering::SeqCst) {
             let (name, address) = &self.fronts.queriers[random.index(self.fronts.queriers.len())];
-            let response = Client::new(address, TIMEOUT).post_form("/api/v1/admin/tsdb/delete_series", &form);
+            let mut client = Client::new(address, TIMEOUT).with_header("X-Scope-OrgID", "anonymous");
+            let response = client.post_form("/api/v1/admin/tsdb/delete_series", &form);
             if response.is_ok_and(|response| response.status / 100 == 2) {
                 return self.recorder.lock().deletions[index].acknowledged = Some((name.clone(), now_ms()));
             }

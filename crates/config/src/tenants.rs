@@ -2,6 +2,7 @@
 
 mod blocked_queries;
 mod grants;
+mod inherited_lists;
 mod read;
 mod series_retention;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use model::{DurationMs, Labels, LabelsBuilder, TenantId};
 use crate::{AlertmanagerConfig, RelabelConfig};
 pub use blocked_queries::{BlockedQuery, IncomingQuery};
 pub use grants::GrantError;
+pub use inherited_lists::OmittedDefaults;
 pub use read::{parse_next_tenants, parse_tenants};
 pub use series_retention::{SelectorError, SelectorParser, SeriesRetention};
 
@@ -73,6 +75,8 @@ pub struct TenantConfig {
     pub retention_by_series: Arc<[SeriesRetention]>,
     /// Queries that the API rejects. They do not apply to the tenant's rules.
     pub blocked_queries: Arc<[BlockedQuery]>,
+    /// The entries of `defaults` that do not apply, because the tenant has its own lists.
+    pub omitted_defaults: Vec<OmittedDefaults>,
     /// Labels that the tenant's queries remove to merge replicas, besides those of `--query.replica-label`.
     pub replica_labels: Vec<String>,
     /// Names of jobs. A job belongs to at most one tenant, and otherwise to the default tenant.

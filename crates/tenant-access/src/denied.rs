@@ -36,6 +36,8 @@ pub enum Denial {
     UntrustedHeader,
     #[error("the request names no tenant: send a token or X-Scope-OrgID")]
     NoTenant,
+    #[error("a deletion must name its tenant, also the default tenant: send the tenant's token or X-Scope-OrgID")]
+    UnnamedDeletion,
     #[error("X-Scope-OrgID names another tenant than that of the token")]
     OtherTenant,
     #[error("the tenant {0} is not in the tenants file")]
@@ -63,9 +65,8 @@ impl Denial {
     pub fn status(&self) -> StatusCode {
         use Denial::*;
         match self {
-            SeveralTenants | TooManyTenants | AllWithTenant | AllOnlyReads | MalformedName | RepeatedHeader(_) => {
-                StatusCode::BAD_REQUEST
-            }
+            SeveralTenants | TooManyTenants | AllWithTenant | AllOnlyReads | MalformedName | RepeatedHeader(_)
+            | UnnamedDeletion => StatusCode::BAD_REQUEST,
             WrongCredentials | NoCredentials | UntrustedHeader | NoTenant | AllNeedsOperator => {
                 StatusCode::UNAUTHORIZED
             }

@@ -205,7 +205,12 @@ fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: Log
     if need == Need::Operator && identity.is_operator && !identity.has(right) {
         return Err(Denial::MissingPermission(right));
     }
-    identity.admit(need)
+    let is_unnamed = in_force.loaded.file.enabled && identity.named.is_empty();
+    let caller = identity.admit(need)?;
+    if is_unnamed && routes::needs_named_tenant(request.uri().path()) {
+        return Err(Denial::UnnamedDeletion);
+    }
+    Ok(caller)
 }
 
 /// The status of a probe, and the words for which a rolling restart waits.

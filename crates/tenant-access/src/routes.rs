@@ -53,6 +53,11 @@ pub(crate) fn unlisted_tenants(method: &Method, path: &str) -> Unlisted {
     if is_cleanup { Unlisted::Accept } else { Unlisted::Reject }
 }
 
+/// A forgotten header must not delete the series of the default tenant.
+pub(crate) fn needs_named_tenant(path: &str) -> bool {
+    path == "/api/v1/admin/tsdb/delete_series"
+}
+
 fn is_rules_api(path: &str) -> bool {
     let rest = path.strip_prefix("/prometheus").unwrap_or(path).strip_prefix("/config/v1/rules");
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

@@ -639,3 +639,17 @@ async fn an_operator_lists_and_deletes_the_rules_of_an_unlisted_tenant() {
     node.check(NotNeeded, &[(delete, &[(ORG, "gone")], 403, "not in the tenants file")]).await;
     node.check(NotNeeded, &[(delete, &[WRITER, (ORG, "gone")], 403, "another tenant")]).await;
 }
+
+#[tokio::test]
+async fn with_tenants_a_deletion_names_its_tenant() {
+    let node = Node::on("");
+    for delete in ["POST /api/v1/admin/tsdb/delete_series", "PUT /prometheus/api/v1/admin/tsdb/delete_series"] {
+        for login in [NotNeeded, User] {
+            let cases: &[(&str, Headers<'_>, u16, &str)] =
+                &[(delete, &[], 400, "must name its tenant"), (delete, &[(ORG, "anonymous")], 200, " anonymous ")];
+            node.check(login, cases).await;
+        }
+        node.check(User, &[(delete, &[(ORG, "a")], 200, "operator a ")]).await;
+        Node::new(None, map(&[])).check(NotNeeded, &[(delete, &[], 200, "operator anonymous ")]).await;
+    }
+}

@@ -7,17 +7,20 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use config::rule_files::{RuleChecks, parse_rules};
-use config::tenants::TenantsFile;
+use config::tenants::{OmittedDefaults, TenantsFile};
+use promql::ParseOptions;
+use rules::LoadOptions;
 use sample_transfer::Connection;
 
 use crate::console::{CommandOutcome, Console};
 use crate::files;
 
-/// Checks tenants files. `load` reads one as a server does. `server` reports what their retentions would remove.
+/// Checks tenants files and their rule files. `load` reads one as a server does.
+/// `server` reports what their retentions would remove.
 pub fn run<E: Display>(
     paths: &[String],
     load: fn(&Path) -> Result<Arc<TenantsFile>, E>,
+    promql: ParseOptions,
     server: Option<&Connection>,
     console: &mut Console<'_>,
 ) -> io::Result<CommandOutcome> {
@@ -26,14 +29,14 @@ pub fn run<E: Display>(
         match load(Path::new(path)) {
             Ok(file) => {
                 let tokens: usize = file.tenants.values().map(|tenant| tenant.tokens.len()).sum();
-                let GrantFindings { missing, unchecked } = check_grants(&file);
-                if missing.is_empty() {
+                let errors = rule_file_errors(&file, promql);
+                if errors.is_empty() {
                     writeln!(console.out, "{path} SUCCESS: tenants: {}, tokens: {tokens}", file.tenants.len())?;
                 }
-                for error in missing {
+                for error in errors {
                     outcome = console.fail(format!("{path} FAILED: {error}"))?;
                 }
-                for warning in warnings(&file).into_iter().chain(unchecked) {
+                for warning in warnings(&file) {
                     writeln!(console.err, "  WARNING: {warning}")?;
                 }
                 if let Some(server) = server
@@ -48,31 +51,36 @@ pub fn run<E: Display>(
     Ok(outcome)
 }
 
-#[derive(Default)]
-struct GrantFindings {
-    /// Each source of a rule group that has no grant.
-    missing: Vec<String>,
-    /// Each rule file that cannot be read.
-    unchecked: Vec<String>,
-}
-
-/// Checks the `source_tenants` in the tenants' rule files. Expressions are not parsed, because they depend on flags.
-fn check_grants(file: &TenantsFile) -> GrantFindings {
-    let mut findings = GrantFindings::default();
-    for (owner, tenant) in file.tenants.iter().filter(|_| file.enabled) {
-        for path in tenant.rule_files.iter().flat_map(|pattern| files::matching(pattern).unwrap_or_default()) {
-            let rules = files::read(&path).ok().and_then(|text| parse_rules(&path, &text, &RuleChecks::NONE).ok());
-            let Some(rules) = rules else {
-                findings.unchecked.push(format!("cannot check the source_tenants of {path}: run `check rules` on it"));
-                continue;
+/// What keeps a ruler from loading the tenants' rule files, and each source of a rule group that has no grant.
+fn rule_file_errors(file: &TenantsFile, promql: ParseOptions) -> Vec<String> {
+    let mut errors = Vec::new();
+    for (owner, tenant) in file.owners() {
+        let options = LoadOptions { tenant: owner.clone(), promql, ..LoadOptions::default() };
+        for pattern in &tenant.rule_files {
+            // A wildcard may match nothing yet, whereas a plain name must be a file.
+            let paths = match pattern.contains(['*', '?', '[']) {
+                true => files::matching(pattern).unwrap_or_default(),
+                false => vec![pattern.clone()],
             };
-            for group in rules.groups {
-                let errors = group.source_tenants.chunks(1).filter_map(|one| file.granted_sources(owner, one).err());
-                findings.missing.extend(errors.map(|error| format!("{path}: group {}: {error}", group.name)));
-            }
+            errors.extend(paths.iter().flat_map(|path| errors_in(path, file, &options)));
         }
     }
-    findings
+    errors.dedup();
+    errors
+}
+
+fn errors_in(path: &str, file: &TenantsFile, options: &LoadOptions) -> Vec<String> {
+    let groups = match files::read(path).map(|text| rules::load(path, &text, options)) {
+        Ok(Ok(loaded)) => loaded.groups,
+        Ok(Err(errors)) => return errors.iter().map(ToString::to_string).collect(),
+        Err(error) => return vec![error],
+    };
+    let mut errors = Vec::new();
+    for group in groups {
+        let missing = group.source_tenants.chunks(1).filter_map(|one| file.granted_sources(&options.tenant, one).err());
+        errors.extend(missing.map(|error| format!("{path}: group {}: {error}", group.name)));
+    }
+    errors
 }
 
 /// Warnings about settings that are valid, but probably unintended.
@@ -101,6 +109,13 @@ fn warnings(file: &TenantsFile) -> Vec<String> {
     for (id, tenant) in &file.tenants {
         let rules = relabel::compile(&tenant.metric_relabel_configs).unwrap_or_default();
         warnings.extend(relabel::drops_all_pushed(&rules, file.name(id)));
+        for OmittedDefaults { key, lines } in &tenant.omitted_defaults {
+            let lines = Vec::from_iter(lines.iter().map(|line| format!("line {line}"))).join(", ");
+            let name = file.name(id);
+            warnings.push(format!(
+                "{key} of {name} replaces that of defaults, and lacks the entries in {lines}: use extra_{key} to keep them"
+            ));
+        }
         let unmatched =
             tenant.rule_files.iter().filter(|pattern| files::matching(pattern).is_ok_and(|all| all.is_empty()));
         warnings

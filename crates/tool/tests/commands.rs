@@ -392,7 +392,8 @@ fn check_tenants(tenants: &str, rules: &str) -> (CommandOutcome, String, String)
     let load = |path: &std::path::Path| {
         config::tenants::parse_tenants(&fs::read_to_string(path).unwrap(), "").map(std::sync::Arc::new)
     };
-    folder.run(|console| check_tenants::run(&[folder.path("tenants.yml")], load, None, console).unwrap())
+    let promql = promql::ParseOptions::STABLE;
+    folder.run(|console| check_tenants::run(&[folder.path("tenants.yml")], load, promql, None, console).unwrap())
 }
 
 #[test]
@@ -405,7 +406,35 @@ fn a_source_without_a_grant_fails_the_check_of_the_tenants_file() {
     assert_eq!(check("[prod, retired]"), (CommandOutcome::Failed, String::new(), error.to_owned()));
     let (outcome, _, warnings) = check("[prod, p]");
     assert_eq!((outcome, warnings.as_str()), (CommandOutcome::Good, ""));
-    assert!(check("[prod").2.contains("WARNING: cannot check the source_tenants of DIR/r.yml"));
+}
+
+#[test]
+fn a_rule_file_that_a_ruler_cannot_load_fails_the_check_of_the_tenants_file() {
+    let rules = |rule: &str| format!("groups: [{{name: g, rules: [{{alert: A, {rule}}}]}}]");
+    for (pattern, rules, error) in [
+        ("r.yml", rules("expr: up"), None),
+        ("later/*.yml", String::new(), None),
+        ("*r.yml", rules("expr: 'up =='"), Some("could not parse expression")),
+        ("r.yml", rules("expr: up, labels: {a: '{{ $x'}"), Some("label \"a\"")),
+        ("r.yml", rules("expr: up, fro: 1m"), Some("fro")),
+        ("r.yml", "groups: [".to_owned(), Some("DIR/r.yml")),
+        ("typo.yml", String::new(), Some("open DIR/typo.yml")),
+    ] {
+        let tenants = format!("{{enabled: true, tenants: {{a: {{rule_files: ['DIR/{pattern}']}}}}}}");
+        let (outcome, _, printed) = check_tenants(&tenants, &rules);
+        assert_eq!(outcome == CommandOutcome::Failed, error.is_some(), "{pattern} {rules}: {printed}");
+        assert!(printed.contains(error.unwrap_or_default()), "{printed}");
+    }
+}
+
+#[test]
+fn the_check_of_the_tenants_file_names_the_defaults_that_a_list_lacks() {
+    let tenants = "enabled: true\ndefaults:\n  blocked_queries:\n  - pattern: x\n  - pattern: z\ntenants:\n  \
+                   a: {blocked_queries: [{dashboard: d}]}\n  b: {extra_blocked_queries: [{dashboard: d}]}";
+    let expected = "  WARNING: blocked_queries of a replaces that of defaults, and lacks the entries in line 4, line 5: \
+                    use extra_blocked_queries to keep them\n";
+    let (outcome, _, warnings) = check_tenants(tenants, "");
+    assert_eq!((outcome, warnings.as_str()), (CommandOutcome::Good, expected));
 }
 
 #[test]

@@ -41,6 +41,7 @@ pub(crate) fn for_unused(metric: &str, tenant: Option<&str>) -> Vec<ConfigLines>
     let rule = format!("{{source_labels: [__name__], regex: {}, action: drop}}", yaml(&pattern(metric)));
     let help = "Or store it no longer. For pushed samples, add this to the tenants file; for scraped ones, add its last \
                 line to metric_relabel_configs of the job; for recorded ones, remove the rule.";
+    let key = if tenant.is_some() { "extra_metric_relabel_configs" } else { "metric_relabel_configs" };
     vec![
         retention(
             metric,
@@ -48,7 +49,7 @@ pub(crate) fn for_unused(metric: &str, tenant: Option<&str>) -> Vec<ConfigLines>
             tenant,
             &format!("Keep it for {RETENTION_DAYS_MIN}d only: add this to the tenants file."),
         ),
-        setting(LinesKind::Drop, help, tenant, "metric_relabel_configs", &rule),
+        setting(LinesKind::Drop, help, tenant, key, &rule),
     ]
 }
 
@@ -87,19 +88,23 @@ pub(crate) fn for_sum(
 
 fn retention(metric: &str, days: i64, tenant: Option<&str>, help: &str) -> ConfigLines {
     let entry = format!("{{match: {}, retention: {days}d}}", yaml(&braced(metric)));
-    setting(LinesKind::Retention, help, tenant, "retention_by_series", &entry)
+    // Otherwise the tenant could lose a long retention.
+    let advice = tenant.map(|_| " A tenant's list replaces that of defaults, so repeat those entries before this one.");
+    setting(
+        LinesKind::Retention,
+        &format!("{help}{}", advice.unwrap_or_default()),
+        tenant,
+        "retention_by_series",
+        &entry,
+    )
 }
 
 fn setting(kind: LinesKind, help: &str, tenant: Option<&str>, key: &str, item: &str) -> ConfigLines {
-    let Some(tenant) = tenant else {
-        return ConfigLines { kind, help: help.to_owned(), yaml: format!("defaults:\n  {key}:\n    - {item}\n") };
+    let lines = match tenant {
+        Some(tenant) => format!("tenants:\n  {}:\n    {key}:\n      - {item}\n", yaml(tenant)),
+        None => format!("defaults:\n  {key}:\n    - {item}\n"),
     };
-    ConfigLines {
-        kind,
-        // Otherwise the tenant could lose a long retention.
-        help: format!("{help} A tenant's list replaces that of defaults, so repeat those entries before this one."),
-        yaml: format!("tenants:\n  {}:\n    {key}:\n      - {item}\n", yaml(tenant)),
-    }
+    ConfigLines { kind, help: help.to_owned(), yaml: lines }
 }
 
 /// The parser decides which names need quotes: `inf` and `sum` look plain, and are not.
@@ -180,7 +185,7 @@ defaults:
       - {match: '{__name__="größe.\"l''eau\""}', retention: 3d}
 tenants:
   '*it''s':
-    metric_relabel_configs:
+    extra_metric_relabel_configs:
       - {source_labels: [__name__], regex: 'größe\."l''eau"', action: drop}
 "#;
         assert_eq!(text(for_unused("größe.\"l'eau\"", Some("*it's"))), expected);

@@ -374,6 +374,12 @@ impl Ingester {
         Puller::peers(&group.core).into_iter().map(status).collect()
     }
 
+    /// Pulls soon, and without a longer pause afterwards, because a peer stores a batch that this replica has deferred.
+    pub(crate) fn expect_missed_batch(&self) {
+        self.pulls.has_missed.store(true, Ordering::Relaxed);
+        self.pull_soon();
+    }
+
     /// Pulls until the peer has no more records, a call fails, or the maximum number of rounds is reached.
     pub(crate) async fn pull_from(self: &Arc<Ingester>, members: &dyn Members, peer: &ReplicaId, limits: PullLimits) {
         let began = Instant::now();

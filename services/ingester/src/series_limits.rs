@@ -11,6 +11,7 @@ mod culprits;
 mod problems;
 mod removal;
 mod shares;
+mod turns;
 mod watch;
 
 use std::collections::{BTreeSet, HashMap};
@@ -22,6 +23,7 @@ use head::{Head, NewSeries, Size, UsageKey};
 use limits::{Memory, MemoryPurpose, is_within_share};
 use model::{Labels, SeriesId, TenantId};
 use parking_lot::Mutex;
+use replication::Payload;
 use replication::replica::{NotNow, PushReply};
 use role_api::{LimitStatus, TenantStatus};
 
@@ -29,6 +31,7 @@ use crate::Ingester;
 use crate::owners::PartitionOwners;
 use culprits::{Culprits, RejectingLimit, SeriesRejection};
 pub(crate) use shares::SeriesShares;
+use turns::{AdmissionTurns, FreeSeries};
 pub(crate) use watch::warn_while_replaying;
 
 const METRIC_FACTOR: usize = 4;
@@ -101,6 +104,7 @@ impl SeriesLimiter {
 struct Pending {
     all: Size,
     by_tenant: HashMap<TenantId, Size>,
+    turns: AdmissionTurns,
 }
 
 /// Counts new series until their batch is applied or rejected.
@@ -188,11 +192,9 @@ impl Ingester {
         if !new.is_empty() && !admission.shares.knows_limits_of(tenant) {
             return Err(PushReply::NotNow(NotNow::Unavailable));
         }
-        let is_unlimited = || {
-            let of_tenant = admission.shares.tenants.limits(tenant).max_series;
-            admission.bytes_max().or(admission.cluster_series_max).or(of_tenant).is_none()
-        };
-        if new.is_empty() || is_unlimited() {
+        let has_series_limit =
+            || admission.cluster_series_max.or(admission.shares.tenants.limits(tenant).max_series).is_some();
+        if new.is_empty() || admission.bytes_max().is_none() && !has_series_limit() {
             return Ok(None);
         }
         // The most permissive replica sets the limit, and a replica that is behind seems to have capacity.
@@ -200,6 +202,7 @@ impl Ingester {
             return Err(PushReply::NotNow(NotNow::Unavailable));
         }
         let size = new.iter().fold(Size::default(), |all, series| all + series.size);
+        let earlier_pulls = if has_series_limit() { self.pulls_from_earlier_members() } else { Vec::new() };
         let mut pending = admission.pending.lock();
         let own_pending = pending.by_tenant.get(tenant).copied().unwrap_or_default();
         let (mut budgets, held) = self.budgets(tenant, &pending).ok_or(PushReply::NotNow(NotNow::Moved))?;
@@ -220,9 +223,28 @@ impl Ingester {
             *admission.rerouted_rejected_at.lock() = Some(self.now());
             return Err(PushReply::NotNow(NotNow::SubstituteFull));
         }
+        let now = self.now();
+        let turns = &mut pending.turns;
+        if !turns.is_within_allowance(tenant, size.series, free_series(&budgets), now)
+            && !turns.has_turn(batch.key(), &earlier_pulls, now)
+        {
+            self.expect_missed_batch();
+            let why = "new series near a series limit wait for the first member of the group".to_owned();
+            return Err(PushReply::Limited { ids: Vec::new(), why });
+        }
+        turns.record_admitted(tenant, size.series);
         pending.all += size;
         *pending.by_tenant.entry(tenant.clone()).or_default() += size;
         Ok(Some(PendingSeries { pending: admission.pending.clone(), tenant: tenant.clone(), size }))
+    }
+
+    /// The time of the last pull from each filled member that is listed before this one, unless pulls from it fail.
+    fn pulls_from_earlier_members(&self) -> Vec<Option<model::TimestampMs>> {
+        let entry = self.entry();
+        let peers = self.peers();
+        let earlier = entry.newest().members.iter().take_while(|member| member.replica != *self.replica());
+        let statuses = earlier.filter(|member| member.filled).filter_map(|member| peers.get(&member.replica));
+        statuses.filter(|peer| peer.failure.is_none()).map(|peer| peer.pulled).collect()
     }
 
     fn has_caught_up(&self) -> bool {
@@ -327,6 +349,20 @@ impl Ingester {
         };
         tenants.into_iter().map(status).collect()
     }
+}
+
+/// Memory is left out: each member has its own, and stops pulling when that is full.
+fn free_series(budgets: &[Budget]) -> FreeSeries {
+    let mut free = FreeSeries::default();
+    for budget in budgets {
+        let left = Some(budget.max.saturating_sub(budget.used));
+        match budget.limit {
+            RejectingLimit::TenantSeries(_) => free.of_tenant = left,
+            RejectingLimit::Series(_) => free.of_cluster = left,
+            RejectingLimit::Bytes(_) | RejectingLimit::MeasuredBytes(_) => {}
+        }
+    }
+    free
 }
 
 /// The series that do not fit, and the limit that rejects the last of them. The `pending` series of the tenant may be

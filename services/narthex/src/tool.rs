@@ -201,9 +201,9 @@ struct CheckTenants {
 }
 
 impl CheckTenants {
-    fn run(&self, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
+    fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         match self.url.as_ref().map(|url| self.connection.connect(url)).transpose() {
-            Ok(server) => check_tenants::run(&self.files, tenant_access::check_file, server.as_ref(), console),
+            Ok(server) => check_tenants::run(&self.files, tenant_access::check_file, promql, server.as_ref(), console),
             Err(problem) => console.fail(format!("{problem:#}")),
         }
     }
@@ -326,7 +326,7 @@ impl Tool {
                 check_rules::run(&check.files, stdin, &lint, console)
             }
             Task::Check(Check::WebConfig(check)) => check_web_config::run(&check.files, &load_web, console),
-            Task::Check(Check::Tenants(check)) => check.run(console),
+            Task::Check(Check::Tenants(check)) => check.run(promql, console),
             Task::Check(Check::Metrics(check)) => {
                 let checks = MetricChecks { lint: check.lint == MetricLint::All, extended: check.extended };
                 check_metrics::run(stdin, checks, console)

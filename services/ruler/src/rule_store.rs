@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Bytes;
 use cluster::{ClusterCommand, NewRuleGroup, StoredRules};
@@ -36,10 +37,14 @@ pub(crate) enum StoreError {
 /// Applies a command.
 pub(crate) type Propose = Box<dyn Fn(ClusterCommand) -> BoxFuture<'static, Result<(), StoreError>> + Send + Sync>;
 
+/// Returns the version of the stored groups that includes all acknowledged changes.
+pub(crate) type CommittedVersion = Box<dyn Fn() -> BoxFuture<'static, Result<u64, StoreError>> + Send + Sync>;
+
 /// Stores groups in the control plane.
 pub(crate) struct RuleStore {
     pub(crate) stored: watch::Receiver<Arc<StoredRules>>,
     pub(crate) propose: Propose,
+    pub(crate) committed_version: CommittedVersion,
     /// How the current configuration reads rules.
     pub(crate) options: Box<dyn Fn() -> LoadOptions + Send + Sync>,
     /// Parses and prints groups.
@@ -54,6 +59,27 @@ pub(crate) struct RuleStore {
 
 /// Maximum size of a group's labels times its number of rules. Each rule has a copy of the labels.
 const SHARED_LABEL_BYTES_MAX: usize = 1 << 20;
+
+/// How long a request waits for the leader's version, and then for this ruler to apply it.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The only voter applies each change before it acknowledges it, so any version will do.
+pub(crate) fn version_of_only_voter() -> CommittedVersion {
+    Box::new(|| futures::future::ready(Ok(0)).boxed())
+}
+
+/// Requests the version from the leader of a cluster.
+pub(crate) fn version_by(reporter: Reporter) -> CommittedVersion {
+    Box::new(move || {
+        let reporter = reporter.clone();
+        async move {
+            let reply = tokio::time::timeout(CATCH_UP_TIMEOUT, reporter.committed_versions()).await;
+            let reply = reply.unwrap_or(Err(CallError::Unavailable(None)));
+            reply.map(|reply| reply.version).map_err(|error| StoreError::Unavailable(error.to_string()))
+        }
+        .boxed()
+    })
+}
 
 /// Applies commands to the only voter.
 pub(crate) fn propose_to(node: Arc<RaftNode>) -> Propose {
@@ -89,8 +115,19 @@ pub(crate) fn propose_by(reporter: Reporter) -> Propose {
 }
 
 impl RuleStore {
-    fn stored(&self) -> Arc<StoredRules> {
-        self.stored.borrow().clone()
+    /// This ruler's copy of the groups, once it has `version`.
+    async fn stored_at(&self, version: u64) -> Result<Arc<StoredRules>, StoreError> {
+        let mut stored = self.stored.clone();
+        let caught_up = stored.wait_for(|stored| stored.version() >= version);
+        match tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await {
+            Ok(Ok(stored)) => Ok(stored.clone()),
+            _ => Err(StoreError::Unavailable("this ruler lacks the latest changes of rule groups".to_owned())),
+        }
+    }
+
+    /// The groups with all acknowledged changes. Without a leader, reads continue with this ruler's copy.
+    async fn stored(&self) -> Result<Arc<StoredRules>, StoreError> {
+        self.stored_at((self.committed_version)().await.unwrap_or(0)).await
     }
 
     /// Runs `work` on the pool. The job keeps its turn if the client leaves.
@@ -109,7 +146,7 @@ impl RuleStore {
 
     /// All groups by namespace, or those of one namespace, as YAML.
     pub(crate) async fn list(&self, tenant: TenantId, namespace: Option<String>) -> Result<Bytes, StoreError> {
-        let stored = self.stored();
+        let stored = self.stored().await?;
         let budget = self.responses.for_tenant(&tenant);
         let owner = tenant.clone();
         let print = move || {
@@ -127,8 +164,13 @@ impl RuleStore {
     }
 
     /// A group as YAML.
-    pub(crate) fn group(&self, tenant: &TenantId, namespace: &str, name: &str) -> Option<String> {
-        self.stored().group(tenant, namespace, name).map(|stored| yaml_of_stored(stored).to_owned())
+    pub(crate) async fn group(
+        &self,
+        tenant: &TenantId,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<String>, StoreError> {
+        Ok(self.stored().await?.group(tenant, namespace, name).map(|stored| yaml_of_stored(stored).to_owned()))
     }
 
     /// Stores a group, which replaces one with the same name.
@@ -149,7 +191,7 @@ impl RuleStore {
         namespace: String,
         name: Option<String>,
     ) -> Result<bool, StoreError> {
-        let stored = self.stored();
+        let stored = self.stored_at((self.committed_version)().await?).await?;
         let is_meant = |of: &str, own: &str| of == namespace && name.as_ref().is_none_or(|name| name == own);
         if !stored.groups(&tenant).any(|(of, own, _)| is_meant(of, own)) {
             return Ok(false);
@@ -235,12 +277,41 @@ mod tests {
         RuleStore {
             stored: watch::channel(Arc::new(StoredRules::clone(state.stored_rules()))).1,
             propose: Box::new(|_| futures::future::ready(Ok(())).boxed()),
+            committed_version: version_of_only_voter(),
             options: Box::new(LoadOptions::default),
             pool: ComputePool::start(2, 8).unwrap(),
             turns: FairSemaphore::new(1, Sharing::default()),
             responses: Budget::new(MemoryPurpose::ReadBodies, response_bytes_max),
             tenants: Tenants::default(),
         }
+    }
+
+    #[tokio::test]
+    async fn a_ruler_that_is_behind_responds_when_it_has_the_acknowledged_changes() {
+        let tenant = TenantId::anonymous();
+        let current = store(1 << 20);
+        let committed = current.stored.borrow().clone();
+        let version = committed.version();
+        let (apply, stored) = watch::channel(Arc::default());
+        let committed_version: CommittedVersion = Box::new(move || futures::future::ready(Ok(version)).boxed());
+        let store = RuleStore { stored, committed_version, ..current };
+        let mut list = Box::pin(store.list(tenant.clone(), None));
+        let mut group = Box::pin(store.group(&tenant, "n", "g"));
+        let mut delete = Box::pin(store.delete(tenant.clone(), "n".into(), None));
+        assert!(list.as_mut().now_or_never().is_none() && group.as_mut().now_or_never().is_none());
+        assert_eq!(delete.as_mut().now_or_never(), None);
+        apply.send_replace(committed);
+        assert!(list.await.unwrap().len() > 50_000 && group.await.unwrap().is_some());
+        assert_eq!(delete.await, Ok(true));
+    }
+
+    #[tokio::test]
+    async fn without_a_leader_groups_are_read_and_none_is_reported_as_deleted_already() {
+        let tenant = TenantId::anonymous();
+        let no_leader = || futures::future::ready(Err(StoreError::Unavailable(String::new()))).boxed();
+        let store = RuleStore { committed_version: Box::new(no_leader), ..store(0) };
+        assert!(store.group(&tenant, "n", "g").await.unwrap().is_some());
+        assert!(matches!(store.delete(tenant, "other".into(), None).await, Err(StoreError::Unavailable(_))));
     }
 
     #[tokio::test]

@@ -99,8 +99,12 @@ impl Ruler {
 
     /// The routes of the rules API. From now on the ruler also serves the requests that queriers forward.
     pub fn rules_api(&self, reporter: Reporter, rules: Arc<Manager>, config: Arc<ActiveConfig>) -> Router {
+        let version = rule_store::version_by(reporter.clone());
         let propose = rule_store::propose_by(reporter);
-        self.for_queriers.rules_api.get_or_init(|| rules_api(self.stored_rules(), propose, rules, config)).clone()
+        self.for_queriers
+            .rules_api
+            .get_or_init(|| rules_api(self.stored_rules(), propose, version, rules, config))
+            .clone()
     }
 }
 
@@ -149,12 +153,13 @@ impl ControlPlaneView for Voter {
 
 /// The routes of the rules API in a single process, whose control plane has one voter.
 pub fn single_rules_api(voter: Arc<raft::RaftNode>, rules: Arc<Manager>, config: Arc<ActiveConfig>) -> Router {
-    rules_api(voter.stored_rules(), rule_store::propose_to(voter), rules, config)
+    rules_api(voter.stored_rules(), rule_store::propose_to(voter), rule_store::version_of_only_voter(), rules, config)
 }
 
 fn rules_api(
     stored: watch::Receiver<Arc<StoredRules>>,
     propose: rule_store::Propose,
+    committed_version: rule_store::CommittedVersion,
     rules: Arc<Manager>,
     config: Arc<ActiveConfig>,
 ) -> Router {
@@ -163,7 +168,16 @@ fn rules_api(
     let turns = FairSemaphore::new(pool.threads() / 2, tenants.clone());
     let responses = rules.memory().budget(MemoryPurpose::ReadBodies);
     let options = Box::new(move || rules.load_options(&config.config()));
-    rules_api::routes(Arc::new(RuleStore { stored, propose, options, pool, turns, responses, tenants }))
+    rules_api::routes(Arc::new(RuleStore {
+        stored,
+        propose,
+        committed_version,
+        options,
+        pool,
+        turns,
+        responses,
+        tenants,
+    }))
 }
 
 /// Sends commands about rules to the leader of the control plane.

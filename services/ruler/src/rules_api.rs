@@ -81,7 +81,7 @@ async fn show(
     OwnerTenant(tenant): OwnerTenant,
     Path((namespace, group)): Path<(String, String)>,
 ) -> Response {
-    store.group(&tenant, &namespace, &group).map_or_else(no_such_group, yaml)
+    store.group(&tenant, &namespace, &group).await.map_or_else(failed, |found| found.map_or_else(no_such_group, yaml))
 }
 
 async fn set(

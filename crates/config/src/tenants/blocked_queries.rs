@@ -5,6 +5,7 @@ use std::sync::Arc;
 use promql::ParseOptions;
 use regexp::Regexp;
 
+use super::inherited_lists::DefaultList;
 use super::read::reject;
 use super::values::PositionedText;
 use crate::error::{TextError, TextPosition};
@@ -55,6 +56,15 @@ impl BlockedQuery {
                     .any(|requested| requested == text || regexp.is_match(requested)),
             })
     }
+
+    fn has_same_conditions(&self, other: &BlockedQuery) -> bool {
+        let is_same_pattern = match (&self.pattern, &other.pattern) {
+            (Some(Pattern::Printed(a)), Some(Pattern::Printed(b)))
+            | (Some(Pattern::Regexp(_, a)), Some(Pattern::Regexp(_, b))) => a == b,
+            (a, b) => a.is_none() && b.is_none(),
+        };
+        is_same_pattern && self.dashboard == other.dashboard && self.panel == other.panel
+    }
 }
 
 record! {
@@ -88,6 +98,19 @@ pub(super) fn check(raw: &[Option<RawBlockedQuery>], at: TextPosition) -> Result
         checked.push(query);
     }
     Ok(checked.into())
+}
+
+/// Like [`check`], for the list of `defaults`.
+pub(super) fn check_defaults(
+    raw: &[Option<RawBlockedQuery>],
+    at: TextPosition,
+) -> Result<DefaultList<BlockedQuery>, TextError> {
+    Ok(DefaultList {
+        key: "blocked_queries",
+        entries: check(raw, at)?,
+        lines: raw.iter().flatten().map(|entry| entry.at.line).collect(),
+        is_same: BlockedQuery::has_same_conditions,
+    })
 }
 
 impl RawBlockedQuery {

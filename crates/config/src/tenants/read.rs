@@ -1,10 +1,12 @@
 //! Reads and checks the tenants file.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
 use model::{DurationMs, METRIC_NAME, TenantId};
 
-use super::blocked_queries::{self, RawBlockedQuery};
+use super::blocked_queries::{self, BlockedQuery, RawBlockedQuery};
+use super::inherited_lists::DefaultList;
 use super::series_retention::{self, RawEntry};
 use super::values::{LimitValue, PositionedText, TextList};
 use super::{PairLabels, Permission, TENANT_LABEL, TenantConfig, TenantLimits, TenantToken, TenantsFile};
@@ -55,6 +57,8 @@ record! {
     struct RawTenant as "tenant" in "tenant" [] {
         tokens: Vec<Option<RawToken>> = "tokens" [];
         settings: RawSettings = inline [];
+        extra_metric_relabel_configs: Vec<Option<RawRelabelConfig>> = "extra_metric_relabel_configs" [];
+        extra_blocked_queries: Vec<Option<RawBlockedQuery>> = "extra_blocked_queries" [];
         scrape_jobs: Vec<PositionedText> = "scrape_jobs" [];
         rule_files: Vec<PositionedText> = "rule_files" [];
         alertmanagers: Vec<Option<RawAlertmanager>> = "alertmanagers" [];
@@ -134,14 +138,12 @@ impl RawFile {
     fn check(&self, dir: &str) -> Result<TenantsFile, TextError> {
         let default_tenant = self.default_tenant.as_ref().map(|name| self.tenant_id(name)).transpose()?;
         let default_tenant = default_tenant.filter(|name| !name.is_anonymous());
-        let mut unlisted = RawTenant::default().check(self.at, &self.defaults, dir)?;
+        let lists = self.defaults.default_lists()?;
+        let mut unlisted = RawTenant::default().check(self.at, &self.defaults, &lists, dir)?;
         // Tenants share the lists of the defaults, so that their patterns are compiled once.
         let raw_list = self.defaults.retention_by_series.as_deref().unwrap_or_default();
         let default_list = series_retention::check(raw_list, self.defaults.at)?;
         unlisted.retention_by_series = default_list.clone();
-        let default_blocked = self.defaults.blocked_queries.as_deref().unwrap_or_default();
-        let default_blocked = blocked_queries::check(default_blocked, self.defaults.at)?;
-        unlisted.blocked_queries = default_blocked.clone();
         let mut tenants = BTreeMap::from([(TenantId::anonymous(), unlisted)]);
         for (name, raw) in &self.tenants {
             let id = match (self.tenant_id(name)?, &default_tenant) {
@@ -157,13 +159,10 @@ impl RawFile {
             if id.is_anonymous() && raw.settings.groups.is_some_and(|count| count.0 > 0) {
                 return reject(&[name.at], "the default tenant always uses all groups: remove its `groups`");
             }
-            let mut tenant = raw.check(name.at, &self.defaults, dir)?;
+            let mut tenant = raw.check(name.at, &self.defaults, &lists, dir)?;
             tenant.allowed_source_tenants = self.grants(raw, default_tenant.as_ref())?;
             if raw.settings.retention_by_series.is_none() {
                 tenant.retention_by_series = default_list.clone();
-            }
-            if raw.settings.blocked_queries.is_none() {
-                tenant.blocked_queries = default_blocked.clone();
             }
             tenants.insert(id, tenant);
         }
@@ -273,7 +272,13 @@ impl RawFile {
 
 impl RawTenant {
     /// `at` is the position of the tenant's name.
-    fn check(&self, at: TextPosition, defaults: &RawSettings, dir: &str) -> Result<TenantConfig, TextError> {
+    fn check(
+        &self,
+        at: TextPosition,
+        defaults: &RawSettings,
+        lists: &DefaultLists,
+        dir: &str,
+    ) -> Result<TenantConfig, TextError> {
         if self.scrape_jobs.iter().chain(&self.rule_files).any(|entry| entry.text.is_empty()) {
             return reject(&[at], "scrape_jobs and rule_files cannot have an empty entry");
         }
@@ -285,14 +290,23 @@ impl RawTenant {
             None => reject(&[at], "tokens has an empty entry"),
         };
         let own_list = self.settings.retention_by_series.as_deref().unwrap_or_default();
+        let own_rules =
+            self.settings.metric_relabel_configs.as_deref().map(|raw| relabel_rules(raw, at)).transpose()?;
+        let (rules, omitted_rules) =
+            lists.rules.for_tenant(own_rules, &relabel_rules(&self.extra_metric_relabel_configs, at)?);
+        let own_blocked =
+            self.settings.blocked_queries.as_deref().map(|raw| blocked_queries::check(raw, at)).transpose()?;
+        let (blocked, omitted_blocked) =
+            lists.blocked.for_tenant(own_blocked, &blocked_queries::check(&self.extra_blocked_queries, at)?);
         Ok(TenantConfig {
             tokens: self.tokens.iter().map(token).collect::<Result<_, _>>()?,
             limits: self.settings.limits(defaults),
             groups: self.settings.groups(at, defaults)?,
             ha_pairs: self.settings.ha_pairs.check(&defaults.ha_pairs)?,
-            metric_relabel_configs: self.settings.metric_relabel_configs(at, defaults)?,
+            metric_relabel_configs: rules.to_vec(),
             retention_by_series: series_retention::check(own_list, at)?,
-            blocked_queries: blocked_queries::check(self.settings.blocked_queries.as_deref().unwrap_or_default(), at)?,
+            blocked_queries: blocked,
+            omitted_defaults: omitted_rules.into_iter().chain(omitted_blocked).collect(),
             replica_labels: self.settings.replica_labels(defaults)?,
             scrape_jobs: self.scrape_jobs.iter().map(|job| job.text.clone()).collect(),
             rule_files: self.rule_files.iter().map(|pattern| go::join_dir(dir, &pattern.text)).collect(),
@@ -326,18 +340,32 @@ impl RawTenant {
     }
 }
 
+/// The lists of `defaults` to which a tenant can append.
+struct DefaultLists {
+    rules: DefaultList<RelabelConfig>,
+    blocked: DefaultList<BlockedQuery>,
+}
+
+/// `at` is the position of the mapping that has the list.
+fn relabel_rules(raw: &[Option<RawRelabelConfig>], at: TextPosition) -> Result<Arc<[RelabelConfig]>, TextError> {
+    let check = |rule: &Option<RawRelabelConfig>| match rule {
+        Some(rule) => rule.validate(NameValidation::Utf8).or_else(|e| reject(&[rule.at], e.into_text())),
+        None => reject(&[at], "metric_relabel_configs has an empty entry"),
+    };
+    raw.iter().map(check).collect()
+}
+
 impl RawSettings {
-    fn metric_relabel_configs(
-        &self,
-        at: TextPosition,
-        defaults: &RawSettings,
-    ) -> Result<Vec<RelabelConfig>, TextError> {
-        let owner = if self.metric_relabel_configs.is_some() { self } else { defaults };
-        let check = |rule: &Option<RawRelabelConfig>| match rule {
-            Some(rule) => rule.validate(NameValidation::Utf8).or_else(|e| reject(&[rule.at], e.into_text())),
-            None => reject(&[owner.at, at], "metric_relabel_configs has an empty entry"),
+    fn default_lists(&self) -> Result<DefaultLists, TextError> {
+        let raw_rules = self.metric_relabel_configs.as_deref().unwrap_or_default();
+        let rules = DefaultList {
+            key: "metric_relabel_configs",
+            entries: relabel_rules(raw_rules, self.at)?,
+            lines: raw_rules.iter().flatten().map(|rule| rule.at.line).collect(),
+            is_same: RelabelConfig::eq,
         };
-        owner.metric_relabel_configs.iter().flatten().map(check).collect()
+        let blocked = blocked_queries::check_defaults(self.blocked_queries.as_deref().unwrap_or_default(), self.at)?;
+        Ok(DefaultLists { rules, blocked })
     }
 
     fn groups(&self, at: TextPosition, defaults: &RawSettings) -> Result<Option<usize>, TextError> {

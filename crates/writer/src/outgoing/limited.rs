@@ -1,7 +1,8 @@
 //! Decides which new series of a batch are rejected, from the replies of replicas that have no capacity for them.
 //!
 //! One replica may only lack a series that others have acknowledged, so its reply alone rejects nothing. And if one
-//! replica has stored the batch, the others pull it anyway: they acknowledge it when it is sent again.
+//! replica has stored the batch, the others pull it anyway: they acknowledge it when it is sent again. A reply without
+//! any series says that the replica waits for the decision of another one.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -32,6 +33,10 @@ impl LimitReplies {
 
     /// Returns whether the batch is to be split. Among any `needed` replicas, one holds each acknowledged series.
     pub(super) fn on_limited(&mut self, from: &ReplicaId, ids: &[SeriesId], why: &str, needed: usize) -> bool {
+        if ids.is_empty() {
+            self.rejected.remove(from);
+            return false;
+        }
         let mut common: HashSet<SeriesId> = ids.iter().copied().collect();
         self.rejected.insert(from.clone(), common.clone());
         common.retain(|id| self.rejected.values().all(|rejected| rejected.contains(id)));
@@ -66,6 +71,8 @@ mod tests {
         check(&[Some(&[1, 2])], &[]);
         check(&[Some(&[1, 2]), Some(&[2, 3])], &[2]);
         check(&[Some(&[1]), Some(&[2])], &[]);
+        check(&[Some(&[]), Some(&[1])], &[]);
+        check(&[Some(&[]), Some(&[1]), Some(&[1])], &[1]);
         check(&[None, Some(&[1]), Some(&[1])], &[]);
     }
 }

@@ -74,6 +74,57 @@ async fn all_members_reject_the_same_new_series_and_take_samples_of_the_others()
     assert_eq!(problems(&group, 0), ["NarthexSeriesRefused", "NarthexSeriesNearLimit"]);
 }
 
+/// A group whose members have pulled once, and pull again only when the test says so.
+async fn group_without_pulls() -> TestGroup {
+    let group = TestGroup::configured(limited);
+    for n in 0..3 {
+        group.pull_once(n).await;
+    }
+    group
+}
+
+fn is_deferred(reply: &PushReply) -> bool {
+    matches!(reply, PushReply::Limited { ids, .. } if ids.is_empty())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_get_batches_in_different_orders_store_the_same_series() {
+    let mut group = group_without_pulls().await;
+    let batches = [0, 100, 200].map(|first| group.batch(true, &samples_of(first..first + 80, NOW)));
+    for (n, batch) in batches.iter().enumerate() {
+        let reply = group.push(&[n], batch).await.remove(0);
+        assert_eq!(is_deferred(&reply), n > 0, "{reply:?}");
+    }
+    (0..3).for_each(|n| group.pull(n));
+    group.settled().await;
+    until("all have applied it", || (0..3).all(|n| group.node(n).limit_status().series == 80)).await;
+    assert!(group.push(&[1, 2], &batches[0]).await.iter().all(|reply| matches!(reply, PushReply::Ok(_))));
+    for reply in group.push(&[0, 1, 2], &batches[1]).await {
+        assert!(matches!(&reply, PushReply::Limited { ids, .. } if ids.len() == 80), "{reply:?}");
+    }
+    let batch = group.batch_of("other", true, &samples_of(0..1, NOW));
+    assert!(matches!(group.push(&[0], &batch).await[..], [PushReply::Ok(_)]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_members_admit_in_turn_what_the_first_does_not_get() {
+    let mut group = group_without_pulls().await;
+    let few = group.batch(true, &samples_of(0..5, NOW));
+    assert!(!group.push(&[1, 2], &few).await.iter().any(is_deferred));
+    let many = group.batch(true, &samples_of(5..50, NOW));
+    assert!(group.push(&[1, 2], &many).await.iter().all(is_deferred));
+    group.set_clock(TimestampMs(NOW + 2000));
+    assert!(group.push(&[1, 2], &many).await.iter().all(is_deferred), "they have not pulled since");
+    group.pull_once(1).await;
+    group.pull_once(2).await;
+    assert!(matches!(&group.push(&[1, 2], &many).await[..], [PushReply::Ok(_), third] if is_deferred(third)));
+
+    group.crash(0);
+    group.pull_once(1).await;
+    let more = group.batch(true, &samples_of(50..60, NOW));
+    assert!(matches!(group.push(&[1], &more).await[..], [PushReply::Ok(_)]), "it waits for a member that is down");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_has_not_pulled_since_its_start_admits_no_series() {
     let mut group = full_group().await;

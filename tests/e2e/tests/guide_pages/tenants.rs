@@ -8,7 +8,7 @@ use e2e::narthex::Setup;
 use e2e::process::Process;
 use e2e::wait;
 
-use super::{Examples, command};
+use super::{CARDINALITY, Examples, command};
 use crate::documents::code_after;
 
 const TENANTS: &str = include_str!("../../../../docs/guides/tenants.md");
@@ -143,4 +143,49 @@ fn offboarding_removes_the_tokens_rules_samples_and_backup_of_one_tenant() -> Re
     ensure!(!tool.path("backup/team-a").exists());
     site.check(&curl("team-b", "/config/v1/rules/shop"), "NoOrders")?;
     site.check(&total, r#""7""#).map(drop)
+}
+
+#[test]
+fn the_steps_of_an_incident_affect_one_tenant_and_keep_the_defaults() -> Result<()> {
+    let site = Site::start()?;
+    let push = |page: &str| -> Result<()> {
+        fs::write(site.examples.tool.path("page"), page)?;
+        for team in TEAMS {
+            site.until(&format!("narthex tool push metrics --token-file={team}.token http://localhost:9090 page"), "")?;
+        }
+        Ok(())
+    };
+    let query =
+        |team: &str, query: &str| curl(team, &format!("/api/v1/query --no-fail --data-urlencode 'query={query}'"));
+    let check_sums = |sums: [u32; 2]| {
+        let sum = r#"sum({__name__=~"http_requests_total|go_gc_runs"})"#;
+        TEAMS.iter().zip(sums).try_for_each(|(team, n)| site.check(&query(team, sum), &format!("\"{n}\"")).map(drop))
+    };
+    // The entry of the guide, merged with the tenant's token.
+    let reload = |entry: &str| {
+        let defaults = "defaults:\n  metric_relabel_configs: [{source_labels: [__name__], regex: go_gc_.*, action: drop}]\n  \
+                        blocked_queries: [{pattern: costly}]\n";
+        let (_, settings) = entry.split_once("team-a:\n").context("the example is for team-a")?;
+        let indent = settings.len() - settings.trim_start().len();
+        let lines = settings.trim_end().lines().map(|line| format!("    {}\n", &line[indent..]));
+        site.reload(&format!("{defaults}tenants:\n{}{}", site.entries[0], String::from_iter(lines)))
+    };
+    push("http_requests_total{user_id=\"1\"} 1\n")?;
+    let (_, steps) = CARDINALITY.split_once("### For one tenant").context("the guide has the steps")?;
+    site.check(&command(steps, "status/limits")?, r#""series":1,"#)?;
+    site.check(&command(steps, "status/tsdb")?, "user_id")?;
+
+    reload(code_after(steps, "Drop the tenant's new series", "yaml")?)?;
+    push("http_requests_total{user_id=\"2\"} 10\nhttp_requests_total 100\ngo_gc_runs 1000\n")?;
+    check_sums([101, 111])?;
+    let delete = command(steps, "delete_series")?;
+    site.check(&delete.replace("-H 'X-Scope-OrgID: team-a'", "--no-fail"), "must name its tenant")?;
+    site.check(&delete, "")?;
+    check_sums([100, 111])?;
+
+    reload(code_after(TENANTS, "To block a query for one tenant", "yaml")?)?;
+    let by_user = "sum by (user_id) (http_requests_total)";
+    site.check(&query("team-a", by_user), "blocked")?;
+    site.check(&query("team-a", "costly"), "blocked")?;
+    site.check(&query("team-b", by_user), "success").map(drop)
 }
