@@ -1,5 +1,6 @@
 //! A bucket of another system. Its handle has no method that writes.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -39,6 +40,11 @@ impl ReadOnlyBucket {
     pub async fn list(&self) -> Result<Vec<ListedBlock>, Error> {
         self.0.release_cache_space().await;
         Ok(self.0.survey().await?.0)
+    }
+
+    /// The names at the top level.
+    pub async fn folders(&self) -> Result<BTreeSet<String>, Error> {
+        self.0.top_folders().await
     }
 
     /// The `meta.json` of a block, if it exists.

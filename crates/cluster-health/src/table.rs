@@ -109,7 +109,8 @@ pub(crate) fn effects(problem: &Problem) -> &'static [(ClusterService, ServiceHe
         | QueriesOverloaded
         | BlocksDamaged
         | EndpointFailing
-        | ForeignBucketUnreadable => &[(Queries, Degraded)],
+        | ForeignBucketUnreadable
+        | ForeignSourceUnmapped => &[(Queries, Degraded)],
         NotificationsFailing if !problem.facts.has_fallback => &[(Alerting, Failing)],
         NotificationsFailing | RulesLackData | RulesFailing | RulesMissed | TenantRulesNotLoaded | AlertsHeld
         | SourceNotGranted | SiteClockSkewed => &[(Alerting, Degraded)],

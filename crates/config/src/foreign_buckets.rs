@@ -8,7 +8,7 @@ use crate::error::TextError;
 use crate::read::read_into;
 use crate::yaml::{RecordRejection, record, reject, reject_at};
 
-/// Maximum number of tenants of all buckets, where a bucket without `tenants` counts as one. Each is listed by itself.
+/// Maximum number of `tenants` of all buckets, where a bucket without any counts as one. Each is listed by itself.
 const SOURCES_MAX: usize = 64;
 const SYNC_INTERVAL: DurationMs = DurationMs::mins(5);
 const SYNC_INTERVAL_MIN: DurationMs = DurationMs::secs(1);
@@ -23,8 +23,10 @@ pub struct ForeignBucket {
     pub layout: ForeignBucketLayout,
     /// Labels that tell the replicas of a series apart.
     pub replica_labels: Vec<String>,
-    /// The tenants to read. Empty for all blocks of Thanos.
+    /// The tenants to read. Without any, and without `by_name`, the default tenant reads all blocks of Thanos.
     pub tenants: Vec<ForeignTenant>,
+    /// Whether each tenant of the tenants file reads the source of its name, unless `tenants` has that source.
+    pub by_name: bool,
     /// Time between two listings.
     pub sync_interval: DurationMs,
 }
@@ -42,7 +44,9 @@ pub enum ForeignBucketLayout {
 pub struct ForeignTenant {
     /// The tenant's folder in Mimir, or its `tenant_id` in Thanos. Empty for the blocks of Thanos without that label.
     pub source: String,
-    /// Labels that are added to all of the tenant's series. They differ between the tenants of a bucket.
+    /// The tenant that reads the source, as requests call it. `None` for the default tenant.
+    pub reader: Option<TenantId>,
+    /// Labels that are added to all of the tenant's series. They differ between the sources of one reader.
     pub labels: BTreeMap<String, String>,
 }
 
@@ -59,6 +63,7 @@ record! {
         layout: String = "layout" [];
         replica_labels: Vec<String> = "replica_labels" [];
         tenants: Vec<Option<RawTenant>> = "tenants" [];
+        by_name: bool = "by_name" [];
         sync_interval: DurationMs = "sync_interval" [];
     }
 }
@@ -66,6 +71,7 @@ record! {
 record! {
     struct RawTenant as "foreign tenant" in "foreign tenant" [reset = RawTenant::default, check = RawTenant::check] {
         source: String = "source" [];
+        tenant: Option<String> = "tenant" [];
         labels: BTreeMap<String, String> = "labels" [];
     }
 }
@@ -74,13 +80,18 @@ record! {
 pub fn parse_foreign_buckets(text: &str) -> Result<Vec<ForeignBucket>, TextError> {
     let mut raw = RawFile::default();
     read_into(text, &mut raw)?;
-    let tenant = |raw: RawTenant| ForeignTenant { source: raw.source, labels: raw.labels };
+    let tenant = |raw: RawTenant| ForeignTenant {
+        source: raw.source,
+        reader: raw.tenant.as_deref().and_then(TenantId::new),
+        labels: raw.labels,
+    };
     let bucket = |raw: RawBucket| ForeignBucket {
         layout: if raw.is_mimir() { ForeignBucketLayout::Mimir } else { ForeignBucketLayout::Thanos },
         name: raw.name,
         objstore_config_file: raw.objstore_config_file,
         replica_labels: raw.replica_labels,
         tenants: raw.tenants.into_iter().flatten().map(tenant).collect(),
+        by_name: raw.by_name,
         sync_interval: raw.sync_interval,
     };
     Ok(raw.buckets.into_iter().flatten().map(bucket).collect())
@@ -134,11 +145,17 @@ impl RawBucket {
         if tenants.len() != self.tenants.len() || tenants.len() > SOURCES_MAX {
             return reject_at("tenants", format!("tenants must have at most {SOURCES_MAX} entries, and no empty one"));
         }
-        if self.is_mimir() && (tenants.is_empty() || tenants.iter().any(|tenant| tenant.source.is_empty())) {
+        if self.is_mimir()
+            && (tenants.is_empty() && !self.by_name || tenants.iter().any(|tenant| tenant.source.is_empty()))
+        {
             return reject_at(
                 "layout",
-                "the layout mimir needs the folders to read, such as tenants: [{source: anonymous}]",
+                "the layout mimir needs the folders to read, such as tenants: [{source: anonymous}], or by_name: true",
             );
+        }
+        if let Some(entry) = tenants.iter().find(|entry| self.by_name && entry.tenant.is_none()) {
+            let text = format!("with by_name, the entry of the source {:?} must name its tenant", entry.source);
+            return Err(RecordRejection::placed(entry.at, text));
         }
         for (first, second) in pairs(&tenants) {
             let a = &first.source;
@@ -146,7 +163,7 @@ impl RawBucket {
             if a == b {
                 return Err(RecordRejection::placed(second.at, format!("the tenant {a:?} is listed twice")));
             }
-            if first.labels == second.labels {
+            if first.labels == second.labels && first.reader() == second.reader() {
                 let text =
                     format!("the series of the tenants {a:?} and {b:?} would be mixed: give them different labels");
                 return Err(RecordRejection::placed(second.at, text));
@@ -157,9 +174,16 @@ impl RawBucket {
 }
 
 impl RawTenant {
+    fn reader(&self) -> &str {
+        self.tenant.as_deref().unwrap_or(TenantId::ANONYMOUS)
+    }
+
     fn check(&mut self) -> Result<(), RecordRejection> {
         if !self.source.is_empty() && TenantId::new(&self.source).is_none() {
             return reject_at("source", format!("{:?} is not the name of a tenant", self.source));
+        }
+        if TenantId::new(self.reader()).is_none() {
+            return reject_at("tenant", format!("{:?} is not the name of a tenant", self.reader()));
         }
         if self.labels.iter().any(|(name, value)| name.is_empty() || name == METRIC_NAME || value.is_empty()) {
             return reject_at("labels", "a label needs a name and a value, and cannot be the name of the metric");
@@ -188,6 +212,9 @@ mod tests {
             (entry("layout: mimir, tenants: [{source: ../a}]"), "\"../a\" is not the name of a tenant"),
             (entry("layout: mimir, tenants: [{source: a}, {source: b}]"), "\"a\" and \"b\" would be mixed"),
             (entry("layout: thanos, tenants: [{source: a}, {source: a, labels: {a: b}}]"), "listed twice"),
+            (entry("layout: mimir, tenants: [{source: a, tenant: t}, {source: b, tenant: t}]"), "would be mixed"),
+            (entry("layout: mimir, tenants: [{source: a, tenant: ''}]"), "is not the name of a tenant"),
+            (entry("layout: mimir, by_name: true, tenants: [{source: a}]"), "must name its tenant"),
             (entry("layout: thanos, tenants: [null]"), "no empty one"),
             (entry("layout: thanos, replica_labels: [__name__]"), "a replica label cannot be"),
             (entry("layout: thanos, sync_interval: 0s"), "at least 1s"),

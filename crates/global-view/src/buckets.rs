@@ -4,9 +4,11 @@
 //! fails the queries that need it, but no rule.
 
 mod collect;
+mod folders;
 mod labels;
 mod listing;
 mod metrics;
+mod readers;
 mod reading;
 mod source;
 #[cfg(test)]
@@ -16,24 +18,27 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::{PageCache, ReadOnlyBucket};
-use config::foreign_buckets::{ForeignBucket, ForeignBucketLayout, parse_foreign_buckets};
+use bucket::PageCache;
+use config::foreign_buckets::parse_foreign_buckets;
 use health::{Problem, ProblemName};
-use model::{Matcher, TimeRange};
-use parking_lot::Mutex;
+use model::{Matcher, TenantId, TimeRange};
 use process::task;
-use tokio::sync::{Notify, mpsc};
+use tenants::Tenants;
+use tokio::sync::mpsc;
 
 use crate::source::is_blank;
 use crate::{dedup, downsampled};
-use labels::Mapping;
+use folders::{BucketFolders, FolderDependencies};
 use listing::ForeignBlock;
 pub use metrics::BucketMetrics;
+use readers::Reader;
 use reading::{ForeignBlockReader, SourceBlock};
-use source::BucketSource;
 
 /// How long startup waits for the first listings. Until they are done, queries lack their samples.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Reads an environment variable.
+type Variables = &'static (dyn Fn(&str) -> Option<String> + Sync);
 
 /// Why the list of foreign buckets cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +52,8 @@ pub enum OpenError {
 }
 
 pub struct ForeignBuckets {
-    sources: Vec<Arc<BucketSource>>,
+    buckets: Vec<Arc<BucketFolders>>,
+    tenants: Tenants,
     reader: Arc<ForeignBlockReader>,
     metrics: BucketMetrics,
     /// The bucket file, if it lists no bucket and has no explicit `[]`.
@@ -68,35 +74,24 @@ impl ForeignBuckets {
     /// The symbols and tables of the blocks that stay open count in `memory`.
     pub fn from_file(
         file: &Path,
-        variable: &dyn Fn(&str) -> Option<String>,
+        variable: Variables,
+        tenants: &Tenants,
         cache: Option<&PageCache>,
         memory: &limits::Memory,
         metrics: &BucketMetrics,
     ) -> Result<ForeignBuckets, OpenError> {
         let text = std::fs::read(file).and_then(config::text_of).map_err(|e| OpenError::Read(file.into(), e))?;
-        let mut sources = Vec::new();
+        let dependencies =
+            FolderDependencies { variable, cache: cache.cloned(), metrics: metrics.clone(), tenants: tenants.clone() };
+        let mut buckets = Vec::new();
         for config in parse_foreign_buckets(&text).map_err(|e| OpenError::Parse(file.into(), e))? {
             let store_file = file.parent().unwrap_or(Path::new("")).join(&config.objstore_config_file);
-            for (folder, mapping) in folders(&config) {
-                let name = if folder.is_empty() { config.name.clone() } else { format!("{}/{folder}", config.name) };
-                let bucket = ReadOnlyBucket::from_file(&store_file, &folder, variable);
-                let bucket = bucket.map_err(|e| OpenError::Bucket(name.clone(), e.into()))?;
-                sources.push(Arc::new(BucketSource {
-                    bucket: cache.into_iter().fold(bucket, ReadOnlyBucket::with_cache),
-                    name,
-                    mapping,
-                    replica_labels: config.replica_labels.clone(),
-                    interval: config.sync_interval.to_std(),
-                    metrics: metrics.clone(),
-                    state: Mutex::default(),
-                    known: tokio::sync::Mutex::default(),
-                    outdated: Notify::new(),
-                }));
-            }
+            buckets.push(Arc::new(BucketFolders::open(config, store_file, dependencies.clone())?));
         }
         Ok(ForeignBuckets {
-            blank_file: is_blank(&text, sources.len()).then(|| file.to_owned()),
-            sources,
+            blank_file: is_blank(&text, buckets.len()).then(|| file.to_owned()),
+            buckets,
+            tenants: tenants.clone(),
             reader: Arc::new(ForeignBlockReader::new(memory)),
             metrics: metrics.clone(),
             listing: Vec::new(),
@@ -112,8 +107,8 @@ impl ForeignBuckets {
                 Some(Problem::warning(ProblemName::ForeignBucketUnreadable, &name, description.clone(), advice))
             });
         }
-        for source in self.sources.iter().map(Arc::downgrade) {
-            health.add_source(move || source.upgrade()?.problem());
+        for bucket in self.buckets.iter().map(Arc::downgrade) {
+            health.add_source(move || bucket.upgrade().map(|bucket| bucket.problems()).unwrap_or_default());
         }
     }
 
@@ -121,29 +116,32 @@ impl ForeignBuckets {
     pub async fn start(&mut self) {
         // Closed when all first listings have ended.
         let (running, mut ended) = mpsc::channel::<()>(1);
-        for source in &self.sources {
-            let source = source.clone();
-            let running = running.clone();
-            self.listing.push(task::spawn_owned("foreign bucket", async move {
-                task::survive("listing of a foreign bucket", source.refresh()).await;
-                drop(running);
-                while task::survive("listing of a foreign bucket", source.follow()).await.is_none() {}
-            }));
-        }
+        self.listing.extend(self.buckets.iter().flat_map(|bucket| bucket.start(&running)));
         drop(running);
         drop(tokio::time::timeout(START_TIMEOUT, ended.recv()).await);
     }
 
-    /// Finds the blocks that may have series that satisfy one of the sets of matchers.
-    fn plan(&self, range: TimeRange, sets: &[Vec<Matcher>], margin: Margin) -> Plan {
+    /// Whether a tenant may have blocks in one of the buckets.
+    pub(crate) fn are_read_by(&self, tenant: &TenantId) -> bool {
+        let file = self.tenants.current();
+        let mut warnings = Vec::new();
+        let reader = Reader::new(tenant, &file);
+        self.buckets.iter().any(|bucket| !bucket.sources_of(reader, &mut warnings).is_empty()) || !warnings.is_empty()
+    }
+
+    /// Finds a tenant's blocks that may have series that satisfy one of the sets of matchers.
+    fn plan(&self, tenant: &TenantId, range: TimeRange, sets: &[Vec<Matcher>], margin: Margin) -> Plan {
         let mut plan = Plan::default();
         let range = if margin == Margin::Samples { dedup::widened(range) } else { range };
         let wide = if margin == Margin::Samples { downsampled::widened(range) } else { range };
-        for source in &self.sources {
+        let file = self.tenants.current();
+        let reader = Reader::new(tenant, &file);
+        let sources = Vec::from_iter(self.buckets.iter().flat_map(|one| one.sources_of(reader, &mut plan.warnings)));
+        for source in sources {
             let is_wanted = |block: &ForeignBlock| {
                 block.meta.range().overlaps(&wide) && sets.iter().any(|set| block.labels.satisfy(set))
             };
-            let mut blocks = source.blocks(is_wanted, &mut plan.warnings);
+            let mut blocks = source.blocks(reader, is_wanted, &mut plan.warnings);
             let range = if blocks.iter().any(|block| block.resolution().is_some()) { wide } else { range };
             blocks.retain(|block| block.meta.range().overlaps(&range));
             plan.blocks.extend(blocks.into_iter().map(|block| SourceBlock { source: source.clone(), block, range }));
@@ -157,15 +155,4 @@ enum Margin {
     None,
     /// Widens the range by the time that decides which samples are used.
     Samples,
-}
-
-/// The folders of a bucket that have blocks to read. The empty name is its top.
-fn folders(config: &ForeignBucket) -> Vec<(String, Mapping)> {
-    let mapping = |tenants| Mapping { layout: config.layout, tenants };
-    match config.layout {
-        ForeignBucketLayout::Thanos => vec![(String::new(), mapping(config.tenants.clone()))],
-        ForeignBucketLayout::Mimir => {
-            config.tenants.iter().map(|t| (t.source.clone(), mapping(vec![t.clone()]))).collect()
-        }
-    }
 }

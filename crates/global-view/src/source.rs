@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use deletions::DeletedSeries;
 use futures::future::BoxFuture;
 use limits::{Budget, Exceeded, MemoryPurpose};
-use model::{DurationMs, Labels, Matcher, SeriesId, TimeRange, date};
+use model::{DurationMs, Labels, Matcher, SeriesId, TenantId, TimeRange, date};
 use parking_lot::Mutex;
 use promql_engine::{QueryError, Reservation};
 use storage::{Chunk, LabelQuery, Missing, RevisionPart, SampleUse, SelectError, SelectRequest, SelectionSources};
@@ -18,7 +18,7 @@ use crate::downsampled::CoarseChunk;
 /// Memory of a collected series besides its labels and parts.
 const SERIES_BYTES: usize = 160;
 
-/// All endpoints, or all foreign buckets. They belong to the default tenant.
+/// All endpoints, which belong to the default tenant, or all foreign buckets.
 pub(crate) trait ExternalSource: Send + Sync {
     /// Whether the source could have series of a selector, or would have a warning about them.
     fn matches(&self, range: TimeRange, matchers: &[Matcher], context: &ViewContext) -> bool;
@@ -46,6 +46,7 @@ pub(crate) trait ExternalSource: Send + Sync {
 /// The settings and the accounts of one call to the view. Clones share the accounts.
 #[derive(Clone)]
 pub(crate) struct ViewContext {
+    pub(crate) tenant: TenantId,
     /// The labels that are removed from all series.
     pub(crate) replica_labels: Vec<String>,
     pub(crate) scope: ViewScope,

@@ -126,11 +126,11 @@ impl GlobalView {
 
     fn sources(&self, tenant: &TenantId) -> Vec<Arc<dyn ExternalSource>> {
         let mut sources: Vec<Arc<dyn ExternalSource>> = Vec::new();
+        if let Some(buckets) = self.external.buckets.as_ref().filter(|buckets| buckets.are_read_by(tenant)) {
+            sources.push(buckets.clone());
+        }
         if !tenant.is_anonymous() {
             return sources;
-        }
-        if let Some(buckets) = &self.external.buckets {
-            sources.push(buckets.clone());
         }
         let is_cached = matches!(&self.account, Account::Query(query) if query.is_cached.load(Ordering::Relaxed));
         let reads_endpoints = matches!(self.scope, ViewScope::Query | ViewScope::Replicas) && !is_cached;
@@ -151,8 +151,15 @@ impl GlobalView {
             Account::Query(query) => (ViewMemory::new(Reservation::new(&query.memory)), query.infos.clone()),
             Account::Rules(memory) => (ViewMemory::for_rule(&memory.for_tenant(tenant)), Arc::default()),
         };
-        let context =
-            ViewContext { replica_labels, scope: self.scope, memory, missing: Missing::new(), infos, sources: None };
+        let context = ViewContext {
+            tenant: tenant.clone(),
+            replica_labels,
+            scope: self.scope,
+            memory,
+            missing: Missing::new(),
+            infos,
+            sources: None,
+        };
         sources.retain(|source| selectors.iter().any(|matchers| source.matches(range, matchers, &context)));
         (!sources.is_empty() || !context.replica_labels.is_empty()).then_some(Plan { sources, context })
     }
@@ -299,8 +306,9 @@ impl Queryable for GlobalView {
     /// Entries of `remote_read` alone do not count: they have neither replicas nor downsampled data.
     fn depends_on_function(&self, tenant: &TenantId) -> bool {
         let ExternalSources { endpoints, buckets, .. } = &*self.external;
-        let has_sources = || buckets.is_some() || endpoints.as_ref().is_some_and(|endpoints| endpoints.has_stores());
-        tenant.is_anonymous() && has_sources() || !self.replica_labels(tenant).is_empty()
+        buckets.as_ref().is_some_and(|buckets| buckets.are_read_by(tenant))
+            || tenant.is_anonymous() && endpoints.as_ref().is_some_and(|endpoints| endpoints.has_stores())
+            || !self.replica_labels(tenant).is_empty()
     }
 
     fn can_narrow(&self, request: &SelectRequest) -> bool {

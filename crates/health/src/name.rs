@@ -52,6 +52,7 @@ problem_names! {
     EndpointFailing,
     FlagWithoutEffect,
     ForeignBucketUnreadable,
+    ForeignSourceUnmapped,
     GroupChanging,
     GroupNotRepaired,
     GroupWithoutQuorum,
@@ -148,6 +149,7 @@ impl ProblemName {
             | EndpointFailing
             | FlagWithoutEffect
             | ForeignBucketUnreadable
+            | ForeignSourceUnmapped
             | HomeFull
             | MapNotRestored
             | MetadataDropped

@@ -8,13 +8,16 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use e2e::api::{self, QueryData};
 use e2e::cluster::Cluster;
-use e2e::narthex::Setup;
+use e2e::narthex::{Setup, binary};
 use e2e::process::{self, Process};
 use e2e::write::{self, Series};
 use e2e::{peer, wait};
 use harness::{Client, free_address, now_ms};
 use serde_json::{Value, json};
 
+use crate::documents::code_after;
+
+const GUIDE: &str = include_str!("../../../docs/start/from-thanos-and-mimir.md");
 const PATIENCE: Duration = Duration::from_secs(180);
 const HOUR_S: i64 = 3600;
 /// In 2023, and a multiple of two days, to which Thanos aligns its blocks.
@@ -130,6 +133,44 @@ fn one_process_and_a_cluster_read_buckets_of_thanos_and_mimir_beside_their_own_s
     }
     cluster.until_number("querier-1", "history", 240.0)?;
     cluster.until_metric("querier-1", "narthex_foreign_selects_refused_total", 0.0)?;
+    server.stop()
+}
+
+#[test]
+fn thirty_teams_keep_their_history_in_the_bucket_of_mimir_and_see_no_other() -> Result<()> {
+    let temporary = tempfile::tempdir()?;
+    let folder = temporary.path();
+    let teams = Vec::from_iter((0..30).map(|n| format!("team-{n}")));
+    let samples = folder.join("samples.txt");
+    for (n, team) in teams.iter().enumerate() {
+        std::fs::write(&samples, format!("orders{{of=\"{team}\"}} {n} {START_S}\n# EOF\n"))?;
+        let mut tool = process::command(&binary()?);
+        tool.args(["tool", "tsdb", "create-blocks-from", "openmetrics"]);
+        run(tool.arg(&samples).arg(folder.join("mimir-bucket").join(team)))?;
+    }
+    store_file(folder, "mimir-bucket")?;
+    let buckets = code_after(GUIDE, "## From Mimir", "yaml")?.trim_start_matches("buckets:\n");
+    let flag = foreign_flag(&folder.join("foreign.yml"), buckets)?;
+    let tenants = folder.join("tenants.yml");
+    let list = |teams: &[String]| -> Result<()> {
+        let new = folder.join("tenants.new");
+        std::fs::write(&new, format!("{{enabled: true, trust_header: true, tenants: {{new, {}}}}}", teams.join(", ")))?;
+        Ok(std::fs::rename(new, &tenants)?)
+    };
+    list(&teams[..2])?;
+    let setup = Setup::narthex(&folder.join("all"))?.with_flag(&flag);
+    let server = setup.with_flag(&format!("--tenants.file={}", tenants.display())).start()?;
+    list(&teams)?;
+    let client = |tenant: &str| server.setup.client().with_header("X-Scope-OrgID", tenant);
+    for (n, team) in teams.iter().enumerate() {
+        let orders = complete(&mut client(team), "orders", START_S * 1000)?;
+        ensure!(orders.number() == Some(n as f64), "{team}: {orders:?}");
+        ensure!(api::get(&mut client(team), "/api/v1/label/of/values")? == json!([team]));
+    }
+    for tenant in ["new", "anonymous"] {
+        ensure!(complete(&mut client(tenant), "orders", START_S * 1000)?.series().is_empty(), "{tenant}");
+    }
+    ensure!(complete(&mut client("team-3|team-4"), "sum(orders)", START_S * 1000)?.number() == Some(7.0));
     server.stop()
 }
 

@@ -183,3 +183,28 @@ fn a_querier_is_the_one_address_for_editing_rules_and_for_the_links_of_alerts() 
     ensure!(cluster.get("ruler-1", link)?.status == 307);
     Ok(())
 }
+
+#[test]
+fn every_node_reads_a_change_right_after_another_has_accepted_it() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
+    cluster.flags.push("--web.enable-rules-api".to_owned());
+    cluster.start_all()?;
+    let nodes = cluster.names();
+    // A busy cluster may elect a leader meanwhile. Only a wrong response is a failure.
+    let status = |n: usize, method: &str, path: &str, body: &str| {
+        wait::until_ok(method, TIMEOUT, || {
+            let mut client = harness::Client::new(cluster.http(&nodes[n % nodes.len()]), TIMEOUT);
+            let response = client.request(method, &format!("/config/v1/rules/{path}"), &[], body.as_bytes())?;
+            ensure!(response.status != 503, "{}", response.excerpt());
+            Ok(response.status)
+        })
+    };
+    for n in 0..12 {
+        ensure!(status(n, "POST", "n", "{name: g, rules: [{record: r, expr: vector(1)}]}")? == 202);
+        ensure!(status(n + 1, "GET", "n/g", "")? == 200, "round {n}: the group is missing");
+        status(n + 2, "DELETE", "n/g", "")?;
+        ensure!(status(n, "GET", "n/g", "")? == 404, "round {n}: the group stays");
+    }
+    Ok(())
+}

@@ -23,8 +23,8 @@ const DOWNSAMPLED_BATCH_SERIES: usize = 256;
 const UPLOAD_DELAY: DurationMs = DurationMs::hours(1);
 
 impl ExternalSource for ForeignBuckets {
-    fn matches(&self, range: TimeRange, matchers: &[Matcher], _: &ViewContext) -> bool {
-        let Plan { blocks, warnings } = self.plan(range, &[matchers.to_vec()], Margin::Samples);
+    fn matches(&self, range: TimeRange, matchers: &[Matcher], context: &ViewContext) -> bool {
+        let Plan { blocks, warnings } = self.plan(&context.tenant, range, &[matchers.to_vec()], Margin::Samples);
         !blocks.is_empty() || !warnings.is_empty()
     }
 
@@ -32,7 +32,7 @@ impl ExternalSource for ForeignBuckets {
         async move {
             let request = &collector.request;
             let margin = if request.samples == WantedSamples::None { Margin::None } else { Margin::Samples };
-            let mut plan = self.plan(request.range, std::slice::from_ref(&request.matchers), margin);
+            let mut plan = self.plan(&request.tenant, request.range, std::slice::from_ref(&request.matchers), margin);
             if collector.context.scope == ViewScope::ServedRaw {
                 let left_out =
                     Vec::from_iter(plan.blocks.extract_if(.., |located| located.block.resolution().is_some()));
@@ -58,7 +58,7 @@ impl ExternalSource for ForeignBuckets {
         context: &'a ViewContext,
     ) -> BoxFuture<'a, Result<Vec<String>, SelectError>> {
         async move {
-            let plan = self.plan(query.range, &query.matcher_sets, Margin::None);
+            let plan = self.plan(&query.tenant, query.range, &query.matcher_sets, Margin::None);
             let texts = Arc::new(Mutex::new(BTreeSet::new()));
             let found = texts.clone();
             let name = name.map(str::to_owned);
@@ -85,7 +85,7 @@ impl ExternalSource for ForeignBuckets {
         selectors: &[Vec<Matcher>],
         context: &ViewContext,
     ) -> Option<Vec<RevisionPart>> {
-        let plan = self.plan(range, selectors, Margin::Samples);
+        let plan = self.plan(&context.tenant, range, selectors, Margin::Samples);
         let part = |SourceBlock { block, .. }: &SourceBlock| {
             let mut reach = block.meta.range();
             if let Some(resolution) = block.resolution() {
@@ -133,7 +133,7 @@ impl ForeignBuckets {
 
 /// The labels that are removed only from the series of this bucket.
 fn replica_labels<'a>(located: &'a SourceBlock, context: &ViewContext) -> &'a [String] {
-    if context.scope == ViewScope::Replicas { &[] } else { &located.source.replica_labels }
+    if context.scope == ViewScope::Replicas { &[] } else { &located.source.mapping.bucket.replica_labels }
 }
 
 /// The values of the label `name` in a block, or the names of its labels.

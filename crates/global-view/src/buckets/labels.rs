@@ -1,10 +1,13 @@
 //! The labels that all series of a block get. They replace stored labels of the same name, as in Thanos.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use block::BlockMeta;
-use config::foreign_buckets::{ForeignBucketLayout, ForeignTenant};
+use config::foreign_buckets::ForeignBucket;
 use model::{Labels, Matcher};
+
+use super::readers::{Reader, entry_of, is_undivided};
 
 /// The label in which Thanos Receive stores the tenant of a block.
 const TENANT_LABEL: &str = "tenant_id";
@@ -14,29 +17,43 @@ pub(crate) struct ExternalLabels(Labels);
 
 /// Which blocks of a folder are read, and with which labels.
 pub(crate) struct Mapping {
-    pub(crate) layout: ForeignBucketLayout,
-    /// For Mimir, the one tenant of the folder.
-    pub(crate) tenants: Vec<ForeignTenant>,
+    pub(crate) bucket: Arc<ForeignBucket>,
+    /// The folder of Mimir. `None` for the top of Thanos' bucket.
+    pub(crate) folder: Option<String>,
 }
 
 impl Mapping {
-    /// `None` if the block belongs to a tenant that is not read.
+    /// The folder of Mimir, or the `tenant_id` of Thanos.
+    pub(crate) fn source_of(&self, meta: &BlockMeta) -> String {
+        let of_thanos = || meta.thanos.as_ref()?.labels.get(TENANT_LABEL);
+        self.folder.as_ref().or_else(of_thanos).cloned().unwrap_or_default()
+    }
+
+    /// `None` if the block belongs to a source that is not read.
     pub(crate) fn labels_of(&self, meta: &BlockMeta) -> Option<ExternalLabels> {
-        let of_block =
-            meta.thanos.iter().filter(|_| self.layout == ForeignBucketLayout::Thanos).flat_map(|thanos| &thanos.labels);
+        let of_block = meta.thanos.iter().filter(|_| self.folder.is_none()).flat_map(|thanos| &thanos.labels);
         let mut labels: BTreeMap<&str, &str> = of_block.map(|(name, value)| (&**name, &**value)).collect();
-        if !self.tenants.is_empty() {
-            let tenant = self.tenants.iter().find(|tenant| self.owns(tenant, meta))?;
+        if !is_undivided(&self.bucket) {
             labels.remove(TENANT_LABEL);
-            labels.extend(tenant.labels.iter().map(|(name, value)| (&**name, &**value)));
+            match entry_of(&self.bucket, &self.source_of(meta)) {
+                Some(entry) => labels.extend(entry.labels.iter().map(|(name, value)| (&**name, &**value))),
+                None if self.bucket.by_name => {}
+                None => return None,
+            }
         }
         labels.remove("");
         Some(ExternalLabels(Labels::from_pairs(labels).expect("names are unique and not empty")))
     }
 
-    pub(crate) fn owns(&self, tenant: &ForeignTenant, meta: &BlockMeta) -> bool {
-        let named = meta.thanos.as_ref().and_then(|thanos| thanos.labels.get(TENANT_LABEL));
-        self.layout == ForeignBucketLayout::Mimir || named.map_or("", String::as_str) == tenant.source
+    /// Whether the folder may have blocks for a tenant.
+    pub(crate) fn is_for(&self, reader: Reader<'_>) -> bool {
+        self.folder.as_ref().map_or_else(|| reader.reads_any(&self.bucket), |folder| reader.reads(&self.bucket, folder))
+    }
+
+    /// The sources in this folder that the configuration names.
+    pub(crate) fn configured_sources(&self) -> impl Iterator<Item = &str> {
+        let all = self.bucket.tenants.iter().map(|entry| entry.source.as_str());
+        all.filter(|source| self.folder.as_ref().is_none_or(|folder| folder == source))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Which blocks of a listing are read. Pure data.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use block::BlockMeta;
@@ -15,6 +15,8 @@ use super::labels::{ExternalLabels, Mapping};
 /// A block of a tenant that is read.
 pub(crate) struct ForeignBlock {
     pub(crate) meta: Arc<BlockMeta>,
+    /// The folder of Mimir, or the `tenant_id` of Thanos.
+    pub(crate) source: String,
     pub(crate) labels: ExternalLabels,
     /// Held while the block is opened, so that only one thread does it.
     pub(crate) opening: Mutex<()>,
@@ -28,8 +30,8 @@ pub(crate) struct ForeignListing {
     pub(crate) read: Vec<Arc<ForeignBlock>>,
     /// Blocks whose `meta.json` cannot be read, with the reason. They may have any samples.
     pub(crate) unknown: BTreeMap<Ulid, String>,
-    /// Tenants of the configuration without any block.
-    pub(crate) empty_tenants: Vec<String>,
+    /// The sources that have blocks, also those that are not read.
+    pub(crate) sources: BTreeSet<String>,
 }
 
 impl ForeignBlock {
@@ -37,6 +39,7 @@ impl ForeignBlock {
     pub(crate) fn new(meta: BlockMeta, mapping: &Mapping) -> Option<Arc<ForeignBlock>> {
         let labels = mapping.labels_of(&meta)?;
         Some(Arc::new(ForeignBlock {
+            source: mapping.source_of(&meta),
             meta: Arc::new(meta),
             labels,
             opening: Mutex::default(),
@@ -56,10 +59,8 @@ impl ForeignListing {
     pub(crate) fn new(
         blocks: Vec<Arc<ForeignBlock>>,
         unknown: BTreeMap<Ulid, String>,
-        mapping: &Mapping,
+        with_blocks: BTreeSet<String>,
     ) -> ForeignListing {
-        let empty = mapping.tenants.iter().filter(|tenant| !blocks.iter().any(|b| mapping.owns(tenant, &b.meta)));
-        let empty_tenants = empty.map(|tenant| tenant.source.clone()).collect();
         let (mut downsampled, mut read): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|b| is_downsampled(&b.meta));
         let metas = || read.iter().map(|block| &*block.meta);
         let superseded = superseded(metas(), metas());
@@ -73,6 +74,6 @@ impl ForeignListing {
                 read.push(copy);
             }
         }
-        ForeignListing { read, unknown, empty_tenants }
+        ForeignListing { read, unknown, sources: with_blocks }
     }
 }

@@ -9,27 +9,31 @@ use futures::StreamExt;
 use health::{Problem, ProblemName};
 use model::TimeRange;
 use parking_lot::Mutex;
+use process::task;
 use storage::chain;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 use tracing::{info, warn};
 use ulid::Ulid;
 
 use super::BucketMetrics;
+use super::folders::FirstListing;
 use super::labels::Mapping;
 use super::listing::{ForeignBlock, ForeignListing};
 use super::metrics::OfBucket;
+use super::readers::{Reader, is_undivided};
 
 /// A block list stays valid for this many intervals if the listings after it fail.
 const LIST_INTERVALS_MAX: u32 = 3;
+pub(crate) const LISTING_ADVICE: &str = "Check the object store, its credentials and the network.";
 
 pub(crate) struct BucketSource {
     /// The name of the bucket, followed by the folder if there is one.
     pub(crate) name: String,
     pub(crate) bucket: ReadOnlyBucket,
     pub(crate) mapping: Mapping,
-    pub(crate) replica_labels: Vec<String>,
-    pub(crate) interval: Duration,
+    /// Limits the concurrent listings of the bucket's folders.
+    pub(crate) listings: Arc<Semaphore>,
     pub(crate) metrics: BucketMetrics,
     /// The lock is held only briefly.
     pub(crate) state: Mutex<BucketSourceState>,
@@ -49,8 +53,8 @@ pub(crate) struct BucketSourceState {
 
 #[derive(Default)]
 pub(crate) struct KnownBlocks {
-    /// `None` for blocks of tenants that are not read.
-    blocks: BTreeMap<Ulid, Option<Arc<ForeignBlock>>>,
+    /// The source of each block, and the block if that source is read.
+    blocks: BTreeMap<Ulid, (String, Option<Arc<ForeignBlock>>)>,
     marked: BTreeSet<Ulid>,
 }
 
@@ -59,14 +63,28 @@ impl BucketSource {
         [("bucket", self.name.clone())]
     }
 
+    fn interval(&self) -> Duration {
+        self.mapping.bucket.sync_interval.to_std()
+    }
+
+    /// Starts the task that lists the folder.
+    pub(crate) fn start(self: &Arc<Self>, first: Option<FirstListing>) -> task::Owned {
+        let source = self.clone();
+        task::spawn_owned("foreign bucket", async move {
+            task::survive("listing of a foreign bucket", source.refresh()).await;
+            drop(first);
+            while task::survive("listing of a foreign bucket", source.follow()).await.is_none() {}
+        })
+    }
+
     /// Lists the folder regularly, after a first [`BucketSource::refresh`].
-    pub(crate) async fn follow(&self) {
+    async fn follow(&self) {
         loop {
             // This is also the minimum time between listings that queries trigger.
-            let soon = bucket::RETRY_INTERVAL.min(self.interval);
+            let soon = bucket::RETRY_INTERVAL.min(self.interval());
             tokio::time::sleep(soon).await;
             if self.state.lock().error.is_none() {
-                drop(tokio::time::timeout(self.interval - soon, self.outdated.notified()).await);
+                drop(tokio::time::timeout(self.interval() - soon, self.outdated.notified()).await);
             }
             self.refresh().await;
         }
@@ -95,6 +113,7 @@ impl BucketSource {
 
     async fn list(&self) -> Result<ForeignListing, bucket::Error> {
         let mut known = self.known.lock().await;
+        let _permit = self.listings.acquire().await;
         let mut listed = self.bucket.list().await?;
         let marked: BTreeSet<Ulid> = listed.iter().filter(|b| b.marked_for_deletion).map(|b| b.ulid).collect();
         // A listing takes time. It may show a new mark, and have passed the place of the block that replaces the marked
@@ -115,7 +134,9 @@ impl BucketSource {
             match read {
                 // Take the ULID from the folder name, because the block is read from that folder.
                 Ok(Some(meta)) => {
-                    known.blocks.insert(ulid, ForeignBlock::new(block::BlockMeta { ulid, ..meta }, &self.mapping));
+                    let source = self.mapping.source_of(&meta);
+                    let block = ForeignBlock::new(block::BlockMeta { ulid, ..meta }, &self.mapping);
+                    known.blocks.insert(ulid, (source, block));
                 }
                 Ok(None) => {
                     unknown.insert(ulid, "it was deleted during the listing".to_owned());
@@ -125,12 +146,14 @@ impl BucketSource {
                 }
             }
         }
-        Ok(ForeignListing::new(known.blocks.values().flatten().cloned().collect(), unknown, &self.mapping))
+        let blocks = known.blocks.values().filter_map(|(_, block)| block.clone()).collect();
+        Ok(ForeignListing::new(blocks, unknown, known.blocks.values().map(|(source, _)| source.clone()).collect()))
     }
 
-    /// Returns the readable blocks for which `is_wanted` holds. Adds warnings about those that are missing.
+    /// Returns a tenant's readable blocks for which `is_wanted` holds. Adds warnings about those that are missing.
     pub(crate) fn blocks(
         &self,
+        reader: Reader<'_>,
         is_wanted: impl Fn(&ForeignBlock) -> bool,
         warnings: &mut Vec<String>,
     ) -> Vec<Arc<ForeignBlock>> {
@@ -138,24 +161,32 @@ impl BucketSource {
         let listing = {
             let state = self.state.lock();
             let Some((listing, at)) = &state.listed else {
-                warnings.push(format!("foreign bucket {name} could not be listed yet, its samples are missing"));
+                warnings.push(not_listed(name));
                 return Vec::new();
             };
-            if state.error.is_some() && at.elapsed() > self.interval * LIST_INTERVALS_MAX {
+            if state.error.is_some() && at.elapsed() > self.interval() * LIST_INTERVALS_MAX {
                 warnings
                     .push(format!("foreign bucket {name} cannot be listed, the samples of its new blocks are missing"));
             }
             listing.clone()
         };
         if let Some((ulid, reason)) = listing.unknown.first_key_value() {
-            warnings.push(format!(
-                "foreign bucket {name}: samples of any time may be missing, because the meta.json of {} of its blocks \
-                 cannot be read, such as {ulid}: {reason}",
-                listing.unknown.len()
-            ));
+            // In a bucket of Thanos, these blocks may be those of other tenants.
+            let cause = if self.mapping.folder.is_some() || is_undivided(&self.mapping.bucket) {
+                let count = listing.unknown.len();
+                format!("the meta.json of {count} of its blocks cannot be read, such as {ulid}: {reason}")
+            } else {
+                "a meta.json cannot be read".to_owned()
+            };
+            warnings.push(format!("foreign bucket {name}: samples of any time may be missing, because {cause}"));
             self.outdated.notify_one();
         }
-        listing.read.iter().filter(|block| is_wanted(block)).cloned().collect()
+        let is_own = |block: &ForeignBlock| reader.reads(&self.mapping.bucket, &block.source);
+        listing.read.iter().filter(|block| is_wanted(block) && is_own(block)).cloned().collect()
+    }
+
+    pub(crate) fn has_blocks_of(&self, source: &str) -> bool {
+        self.state.lock().listed.as_ref().is_some_and(|(listing, _)| listing.sources.contains(source))
     }
 
     /// Makes the last listing older.
@@ -172,11 +203,9 @@ impl BucketSource {
 
     pub(crate) fn problem(&self) -> Option<Problem> {
         let state = self.state.lock();
-        let listed = || listing_problem(&state.listed.as_ref()?.0);
+        let listed = || listing_problem(&state.listed.as_ref()?.0, &self.mapping);
         let (fault, advice) = match &state.error {
-            Some(error) => {
-                (format!("cannot be listed: {error}"), "Check the object store, its credentials and the network.")
-            }
+            Some(error) => (format!("cannot be listed: {error}"), LISTING_ADVICE),
             None => listed()?,
         };
         let description = format!("The foreign bucket {} {fault}.", self.name);
@@ -184,8 +213,12 @@ impl BucketSource {
     }
 }
 
+pub(crate) fn not_listed(name: &str) -> String {
+    format!("foreign bucket {name} could not be listed yet, its samples are missing")
+}
+
 /// What is wrong with the blocks, and what to do about it.
-fn listing_problem(listing: &ForeignListing) -> Option<(String, &'static str)> {
+fn listing_problem(listing: &ForeignListing, mapping: &Mapping) -> Option<(String, &'static str)> {
     let unknown = listing.unknown.iter().map(|(ulid, reason)| (*ulid, reason.clone()));
     let corrupt = listing.read.iter().filter_map(|block| Some((block.meta.ulid, block.corruption.lock().clone()?)));
     if let Some((ulid, reason)) = unknown.chain(corrupt).next() {
@@ -193,9 +226,10 @@ fn listing_problem(listing: &ForeignListing) -> Option<(String, &'static str)> {
         return Some((format!("has a block that cannot be read, {ulid}: {reason}"), advice));
     }
     let advice = "Check layout, tenants and the prefix of the object store in --objstore.foreign-config-file.";
-    match listing.empty_tenants.first() {
+    match mapping.configured_sources().find(|source| !listing.sources.contains(*source)) {
         Some(tenant) => Some((format!("has no blocks of the tenant {tenant:?}"), advice)),
-        None => listing.read.is_empty().then(|| ("has no blocks".to_owned(), advice)),
+        // A folder that is read by name may have lost all blocks to the retention.
+        None => (mapping.folder.is_none() && listing.read.is_empty()).then(|| ("has no blocks".to_owned(), advice)),
     }
 }
 

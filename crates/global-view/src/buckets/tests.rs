@@ -13,7 +13,10 @@ use storage::{
     WantedLabels, WantedSamples,
 };
 use tempfile::TempDir;
+use tenants::Tenants;
 use ulid::Ulid;
+
+mod readers;
 
 use crate::downsampled::tests::xor;
 use crate::{BucketMetrics, ExternalSources, ForeignBuckets, GlobalView, ViewScope};
@@ -24,7 +27,7 @@ const HOUR: TimeRange = TimeRange { mint: TimestampMs(0), maxt: TimestampMs(3_60
 type Seconds = BTreeMap<String, Vec<i64>>;
 
 /// A folder with the own bucket in `own`, and a foreign one in `old`.
-struct Setup(TempDir);
+struct Setup(TempDir, Tenants);
 
 /// Parses `a=1,b=2`.
 fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
@@ -33,7 +36,7 @@ fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
 
 impl Setup {
     fn new() -> Setup {
-        let setup = Setup(tempfile::tempdir().unwrap());
+        let setup = Setup(tempfile::tempdir().unwrap(), Tenants::default());
         let old = setup.0.path().join("old");
         std::fs::create_dir(&old).unwrap();
         setup.write("old.yml", &format!("type: FILESYSTEM\nconfig: {{directory: {old:?}}}"));
@@ -73,8 +76,15 @@ impl Setup {
     fn buckets(&self, settings: &str) -> Result<ForeignBuckets, String> {
         self.write("list.yml", &format!("buckets:\n- {{name: old, objstore_config_file: old.yml, {settings}}}"));
         let file = self.0.path().join("list.yml");
-        ForeignBuckets::from_file(&file, &|_| None, None, &limits::Memory::default(), &BucketMetrics::default())
-            .map_err(|e| storage::chain(&e))
+        ForeignBuckets::from_file(
+            &file,
+            &|_| None,
+            &self.1,
+            None,
+            &limits::Memory::default(),
+            &BucketMetrics::default(),
+        )
+        .map_err(|e| storage::chain(&e))
     }
 
     async fn open(&self, settings: &str) -> Store {
@@ -118,13 +128,16 @@ impl Store {
 }
 
 async fn refresh(store: &Store) {
-    for source in &store.buckets.sources {
-        source.refresh().await;
+    for bucket in &store.buckets.buckets {
+        bucket.refresh_top(None).await;
+        for source in bucket.sources() {
+            source.refresh().await;
+        }
     }
 }
 
 fn problems(store: &Store) -> String {
-    store.buckets.sources.iter().filter_map(|source| source.problem()).map(|problem| problem.description).collect()
+    store.buckets.buckets.iter().flat_map(|bucket| bucket.problems()).map(|problem| problem.description).collect()
 }
 
 fn request(selector: &str) -> SelectRequest {
@@ -146,13 +159,14 @@ fn request(selector: &str) -> SelectRequest {
 /// Also returns the warnings. Checks ids, order and values, and that no warning would fail a rule.
 async fn run(store: &Store, request: SelectRequest) -> Result<(Seconds, String), SelectError> {
     let range = request.range;
+    let tenant = request.tenant.clone();
     let mut selection = store.view.select(request);
     let mut found = Seconds::new();
     let mut last = None;
     let missing = Missing::new();
     while let Some(batch) = selection.next().await {
         for series in batch? {
-            assert_eq!(series.id, SeriesId::compute(&TenantId::anonymous(), &series.labels, &mut Vec::new()));
+            assert_eq!(series.id, SeriesId::compute(&tenant, &series.labels, &mut Vec::new()));
             assert!(last.replace(series.id) < Some(series.id) && series.chunks.is_sorted_by_key(|chunk| chunk.mint));
             let decoders = series.chunks.iter().map(|chunk| XorDecoder::new(&chunk.data).unwrap());
             let samples = decoders.flat_map(|mut decoder| std::iter::from_fn(move || decoder.next().unwrap()));
@@ -364,7 +378,7 @@ async fn an_object_store_is_never_written_and_its_outages_are_named() {
     set_down(true);
     assert!(check_incomplete(&store, "m", &own).await.contains("1 of its blocks cannot be read"));
     refresh(&store).await;
-    store.buckets.sources[0].age_list(std::time::Duration::from_secs(4));
+    store.buckets.buckets[0].sources()[0].age_list(std::time::Duration::from_secs(4));
     assert!(check_incomplete(&store, "other", &[]).await.contains("the samples of its new blocks are missing"));
     set_down(false);
     refresh(&store).await;
@@ -379,9 +393,16 @@ fn a_blank_file_is_a_problem() {
         setup.write("list.yml", text);
         let file = setup.0.path().join("list.yml");
         let health = health::ProblemRegistry::default();
-        ForeignBuckets::from_file(&file, &|_| None, None, &limits::Memory::default(), &BucketMetrics::default())
-            .unwrap()
-            .report_to(&health);
+        ForeignBuckets::from_file(
+            &file,
+            &|_| None,
+            &self.1,
+            None,
+            &limits::Memory::default(),
+            &BucketMetrics::default(),
+        )
+        .unwrap()
+        .report_to(&health);
         assert_eq!(health.own(TimestampMs(0)).len(), count, "{text}");
     }
 }

@@ -24,12 +24,14 @@ impl ForeignFlags {
     pub(crate) fn open(
         &self,
         cache: Option<&PageCache>,
+        tenants: &tenants::Tenants,
         process: &process::Process,
     ) -> anyhow::Result<Option<ForeignBuckets>> {
         let Some(file) = &self.objstore_foreign_config_file else { return Ok(None) };
         let own_metrics = BucketMetrics::default();
         process.metrics.register(|registry| own_metrics.register(registry));
-        let buckets = ForeignBuckets::from_file(file, &environment::variable, cache, &process.memory, &own_metrics)?;
+        let buckets =
+            ForeignBuckets::from_file(file, &environment::variable, tenants, cache, &process.memory, &own_metrics)?;
         buckets.report_to(&process.health);
         Ok(Some(buckets))
     }

@@ -141,7 +141,7 @@ impl RunningNode {
         };
         let inputs = ReadInputs {
             own,
-            buckets: foreign.open(self.shared.page_cache.as_ref(), &self.process)?,
+            buckets: foreign.open(self.shared.page_cache.as_ref(), self.access.tenants(), &self.process)?,
             flags,
             folder: &self.flags.storage.path,
             active_config: &config,

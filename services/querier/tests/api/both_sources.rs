@@ -55,8 +55,15 @@ async fn bucket(folder: &std::path::Path, series: &[&str]) -> ForeignBuckets {
     std::fs::write(folder.join("old.yml"), format!("type: FILESYSTEM\nconfig: {{directory: {blocks:?}}}")).unwrap();
     let file = folder.join("list.yml");
     std::fs::write(&file, "buckets: [{name: old, objstore_config_file: old.yml, layout: thanos}]").unwrap();
-    let mut buckets =
-        ForeignBuckets::from_file(&file, &|_| None, None, &Memory::default(), &BucketMetrics::default()).unwrap();
+    let mut buckets = ForeignBuckets::from_file(
+        &file,
+        &|_| None,
+        &Default::default(),
+        None,
+        &Memory::default(),
+        &BucketMetrics::default(),
+    )
+    .unwrap();
     buckets.start().await;
     buckets
 }

@@ -14,7 +14,7 @@ use crate::narthex::Setup;
 use crate::process;
 use crate::write::{self, Series};
 
-/// Sends the inputs. It is the default tenant, because only that reads foreign buckets.
+/// Sends the inputs. It is the default tenant, which reads the foreign bucket.
 pub const GREEDY: &str = "greedy";
 pub const QUIET: &str = "quiet";
 
