@@ -103,6 +103,14 @@ pub struct TenantLimits {
     pub max_metadata: Option<u64>,
     pub max_rule_groups: Option<u64>,
     pub max_samples_per_query: Option<u64>,
+    /// The time from the first to the last sample that a client's query reads.
+    pub max_query_range: Option<DurationMs>,
+    /// Series that the selectors of a client's query read.
+    pub max_series_per_query: Option<u64>,
+    /// Lowers `--query.timeout` for the queries of clients.
+    pub query_timeout: Option<DurationMs>,
+    /// Queries of clients that one querier runs at once.
+    pub max_concurrent_queries: Option<u64>,
     /// Replaces the retention of the cluster.
     pub retention: Option<DurationMs>,
 }

@@ -28,6 +28,7 @@ mod patterns;
 mod preview;
 mod queries;
 mod query;
+mod query_limits;
 mod raw;
 mod read;
 mod reasons;
@@ -218,6 +219,13 @@ macro_rules! query_endpoint {
     };
 }
 
+/// Like `query_endpoint`, within the timeout and the concurrency of the tenant.
+macro_rules! limited_endpoint {
+    ($f:path) => {
+        |api, form| Box::pin(api.limited(&form.caller, $f(api, form)))
+    };
+}
+
 /// An endpoint that reads the data of tenants without PromQL.
 macro_rules! lookup_endpoint {
     ($f:path) => {
@@ -302,9 +310,9 @@ impl Api {
             .route("/api/v1/query", both(query_endpoint!(query::instant)))
             .route("/api/v1/query_range", both(query_endpoint!(query::range)))
             .route("/api/v1/query_exemplars", both(lookup_endpoint!(query::exemplars)))
-            .route("/api/v1/explain", both(query_endpoint!(explain::explain)))
-            .route("/api/v1/preview", both(query_endpoint!(preview::preview)))
-            .route("/api/v1/changes", both(query_endpoint!(changes::changes)))
+            .route("/api/v1/explain", both(limited_endpoint!(explain::explain)))
+            .route("/api/v1/preview", both(limited_endpoint!(preview::preview)))
+            .route("/api/v1/changes", both(limited_endpoint!(changes::changes)))
             .route("/api/v1/format_query", both(query_endpoint!(query::format)))
             .route("/api/v1/parse_query", both(query_endpoint!(query::parse)))
             .route("/api/v1/status/limits", self.get(async_endpoint!(limits::limits)))

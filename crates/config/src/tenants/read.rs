@@ -76,6 +76,10 @@ record! {
         max_metadata: Option<LimitValue> = "max_metadata" [];
         max_rule_groups: Option<LimitValue> = "max_rule_groups" [];
         max_samples_per_query: Option<LimitValue> = "max_samples_per_query" [];
+        max_query_range: Option<DurationMs> = "max_query_range" [];
+        max_series_per_query: Option<LimitValue> = "max_series_per_query" [];
+        query_timeout: Option<DurationMs> = "query_timeout" [];
+        max_concurrent_queries: Option<LimitValue> = "max_concurrent_queries" [];
         groups: Option<LimitValue> = "groups" [];
         retention: Option<DurationMs> = "retention" [];
         retention_by_series: Option<Vec<Option<RawEntry>>> = "retention_by_series" [];
@@ -391,6 +395,7 @@ impl RawSettings {
     fn limits(&self, defaults: &RawSettings) -> TenantLimits {
         let limit =
             |of: fn(&RawSettings) -> Option<LimitValue>| of(self).or(of(defaults)).map(|n| n.0).filter(|n| *n > 0);
+        let duration = |of: fn(&RawSettings) -> Option<DurationMs>| of(self).or(of(defaults)).filter(|time| time.0 > 0);
         TenantLimits {
             max_series: limit(|raw| raw.max_series),
             max_samples_per_second: limit(|raw| raw.max_samples_per_second),
@@ -398,6 +403,10 @@ impl RawSettings {
             max_metadata: limit(|raw| raw.max_metadata),
             max_rule_groups: limit(|raw| raw.max_rule_groups),
             max_samples_per_query: limit(|raw| raw.max_samples_per_query),
+            max_query_range: duration(|raw| raw.max_query_range),
+            max_series_per_query: limit(|raw| raw.max_series_per_query),
+            query_timeout: duration(|raw| raw.query_timeout),
+            max_concurrent_queries: limit(|raw| raw.max_concurrent_queries),
             retention: self.retention.or(defaults.retention),
         }
     }

@@ -25,6 +25,7 @@ fn tenants_inherit_the_defaults_key_by_key() {
             max_rule_groups: Some(5),
             max_samples_per_query: Some(6),
             retention: Some(DurationMs(0)),
+            ..TenantLimits::default()
         };
         let a = &file.tenants[&id("team-a")];
         assert_eq!(a.limits, own);

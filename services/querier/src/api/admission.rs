@@ -105,7 +105,8 @@ impl QueryAdmission {
     pub(crate) async fn start_query<'a>(&'a self, tenant: &'a TenantId) -> Result<Ticket<'a>, ApiError> {
         let has_tenants = self.tenants.are_enabled();
         let waiting_max = if has_tenants { self.waiting_max } else { self.waiting_max.min(SINGLE_TENANT_WAITING_MAX) };
-        match self.gate.enter(tenant, waiting_max).await {
+        let started_max = self.tenants.limits(tenant).max_concurrent_queries;
+        match self.gate.enter_within(tenant, waiting_max, started_max).await {
             Ok(ticket) => Ok(ticket),
             Err(Shed) if has_tenants => {
                 let count = self.requests.lock().get(tenant).copied().unwrap_or(0);
@@ -120,7 +121,9 @@ impl QueryAdmission {
 
     fn tenant_overloaded(&self, tenant: &TenantId, count: usize) -> ApiError {
         let file = self.tenants.current();
-        let text = format!("tenant {} has {count} queries that run or wait: try again", file.name(tenant));
+        let limit = file.limits(tenant).max_concurrent_queries;
+        let limit = limit.map(|max| format!(", and its max_concurrent_queries is {max}")).unwrap_or_default();
+        let text = format!("tenant {} has {count} queries that run or wait{limit}: try again", file.name(tenant));
         ApiError::new(ErrorType::Overloaded, text)
     }
 

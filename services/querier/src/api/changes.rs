@@ -13,6 +13,7 @@ use super::form::Form;
 use super::global::RequestView;
 use super::queries::Execution;
 use super::query::TRUNCATED;
+use super::query_limits::QueryLimits;
 use super::response::ApiResult;
 use super::rules::put_member;
 use super::{Api, across, blocked, held, params, query, reasons};
@@ -30,6 +31,7 @@ pub(crate) async fn changes(api: &Api, form: &Form) -> ApiResult {
     let deadline = Instant::now() + params::timeout(form, api.options.query_timeout)?;
     let limit = params::limit(form)?.unwrap_or(DEFAULT_LIMIT);
     let (start, end) = range(form)?;
+    QueryLimits::new(api, &form.caller).check_length(end - start)?;
     let text = form.get("match[]");
     if form.all("match[]").count() != 1 || text.len() > SELECTOR_BYTES_MAX {
         let problem = format!("expected one selector of at most {SELECTOR_BYTES_MAX} bytes");

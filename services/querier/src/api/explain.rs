@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::error::ApiError;
 use super::form::Form;
 use super::global::RequestView;
+use super::query_limits::QueryLimits;
 use super::response::{ApiResponse, ApiResult};
 
 use super::{Api, params, query, reasons};
@@ -36,6 +37,9 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
     let at = time.or(range.as_ref().map(|range| range.end)).unwrap_or_else(process::clock::now);
     let deadline = Instant::now() + params::timeout(form, api.options.query_timeout)?;
     let expr = query::parse_query(api, form).await?;
+    let whole = range.unwrap_or_else(|| QueryParams::instant(at));
+    let params = query::query_params(api, form, whole.clone())?;
+    QueryLimits::new(api, &form.caller).check_selectors(api, &form.caller, &expr, &params).await?;
     match form.get("only") {
         b"" => {}
         b"reasons" => {
@@ -64,7 +68,6 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
         }
         explained.push(part.as_json(text, &evaluated, &sources));
     }
-    let whole = range.unwrap_or_else(|| QueryParams::instant(at));
     let (mut data, of_whole) = execution::execution(api, form, &expr, whole, deadline).await?;
     let is_empty = explained.first().is_some_and(|whole| whole["series"] == 0);
     data["reasons"] = if is_empty { why_empty(api, form, &expr, at, deadline).await? } else { json!([]) };

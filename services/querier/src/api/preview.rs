@@ -24,6 +24,7 @@ use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::global::RequestView;
 use super::queries::Execution;
+use super::query_limits::QueryLimits;
 use super::response::ApiResult;
 use super::rules::{put_map, put_member};
 use super::{Api, held, params, query, reasons, usage};
@@ -235,6 +236,11 @@ impl Run<'_> {
         let preview = self.new_preview(index, episodes_max);
         let first_query = query::query_params(self.api, self.form, preview.query(self.first, 1))?;
         let expr = super::blocked::check(self.api, self.form, rule.query.as_bytes(), rule.expr.clone()).await?;
+        // Two steps have the range of all, which may be more than one query allows.
+        let range = QueryParams::range(self.first, self.last, (self.last - self.first).max(group.interval));
+        let whole = query::query_params(self.api, self.form, range)?;
+        let caller = &self.form.caller;
+        QueryLimits::new(self.api, caller).check_selectors(self.api, caller, &expr, &whole).await?;
         usage::record(self.api, self.form, expr, &first_query).await?;
         let began = Instant::now();
         let preview = self.warm_up(index, episodes_max, preview).await;

@@ -15,6 +15,7 @@ use super::error::ApiError;
 use super::form::Form;
 use super::global::RequestView;
 use super::queries::Execution;
+use super::query_limits::QueryLimits;
 use super::response::{ApiResponse, ApiResult, put_envelope_end};
 use super::result::{HistogramForm, ResultJson};
 use super::{Api, across, params};
@@ -58,16 +59,14 @@ async fn with_query<T: Send + 'static>(
 pub(crate) async fn instant(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
     let at = params::optional_time(form, "time")?.map_or_else(process::clock::now, |t| TimestampMs(t.millis()));
-    let timeout = params::timeout(form, api.options.query_timeout)?;
-    evaluate(api, form, QueryParams::instant(at), limit, timeout).await
+    evaluate(api, form, QueryParams::instant(at), limit).await
 }
 
 /// The endpoint `query_range`.
 pub(crate) async fn range(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
     let params = range_params(api, form)?;
-    let timeout = params::timeout(form, api.options.query_timeout)?;
-    evaluate(api, form, params, limit, timeout).await
+    evaluate(api, form, params, limit).await
 }
 
 /// Reads `start`, `end` and `step`.
@@ -112,12 +111,13 @@ fn nanos_between(start: ApiTime, end: ApiTime) -> i64 {
 /// Applies the settings of the API and of the request to `query`.
 pub(crate) fn query_params(api: &Api, form: &Form, query: QueryParams) -> Result<QueryParams, ApiError> {
     let limits = api.options.query_limits;
+    let series_max = QueryLimits::new(api, &form.caller).series_max().unwrap_or(limits.series_max);
     Ok(QueryParams {
         lookback: params::lookback(form)?.unwrap_or(api.options.lookback),
         subquery_step: (api.options.subquery_step)(),
         // The number of steps was checked with the requested step. Truncated to milliseconds, the step gives more, but
         // less than twice as many.
-        limits: Limits { steps_max: 2 * limits.steps_max, ..limits },
+        limits: Limits { steps_max: 2 * limits.steps_max, series_max, ..limits },
         options: api.options.engine,
         counts_steps: api.options.engine.per_step_stats && form.get("stats") == b"all",
         text: String::from_utf8_lossy(form.get("query")).into(),
@@ -125,7 +125,9 @@ pub(crate) fn query_params(api: &Api, form: &Form, query: QueryParams) -> Result
     })
 }
 
-async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usize>, timeout: Duration) -> ApiResult {
+async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usize>) -> ApiResult {
+    let limits = QueryLimits::new(api, &form.caller);
+    let timeout = params::timeout(form, limits.timeout(api))?;
     let params = query_params(api, form, query)?;
     let times = (params.start.0, params.step.0);
     let histograms = match form.get("histograms") {
@@ -133,14 +135,15 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
         _ => HistogramForm::Buckets,
     };
     let expr = super::usage::record(api, form, parse_query(api, form).await?, &params).await?;
+    limits.check_selectors(api, &form.caller, &expr, &params).await?;
     let tenant = form.caller.account();
     let text = params.text.clone();
     let progress = evaluator::QueryProgress::default();
     let view = RequestView::from_form(api, form)?;
     let evaluator = view.evaluator(&evaluator(api, form)?).counting(progress.clone());
     let execution = Execution { range: params.end - params.start, step: params.step, origin: form.origin.clone() };
+    let received = Instant::now();
     let evaluation = async {
-        let received = Instant::now();
         progress.steps.begin(QueryStep::Queue);
         let start = evaluator.count_as_waiting(api.admission.start_query(tenant));
         let Ok(ticket) = tokio::time::timeout(timeout, start).await else {
@@ -161,7 +164,8 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
         Ok(outcome)
     };
     let evaluated = api.queries.run(&form.caller, &text, execution, progress.clone(), evaluation).await;
-    let QueryOutcome { mut result, timings, missing, memory, .. } = evaluated.ok_or(QueryError::Canceled)??;
+    let QueryOutcome { mut result, timings, missing, memory, .. } =
+        evaluated.ok_or(QueryError::Canceled)?.map_err(|error| limits.naming_key(error, received.elapsed()))?;
 
     // Missing data comes first, so that the limit for annotations does not cut it off.
     let mut warnings = view.check(&missing)?;

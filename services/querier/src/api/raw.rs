@@ -15,6 +15,7 @@ use tenant_access::Caller;
 use usage::{ReadTimes, UsageSource};
 
 use super::error::{ApiError, ErrorType};
+use super::query_limits::QueryLimits;
 use super::{Api, across, global};
 
 /// A piece of a response is complete with this many bytes.
@@ -34,24 +35,34 @@ pub(crate) enum RawView {
 pub(crate) struct RawReader<'a> {
     api: &'a Api,
     caller: &'a Caller,
+    limits: &'a QueryLimits,
     /// `None` if the read does not count as a use of the series.
     source: Option<UsageSource>,
     pub(crate) view: RawView,
     pub(crate) memory: Reservation,
     pub(crate) missing: Missing,
     bytes: u64,
+    /// The series of the earlier selectors.
+    series_count: u64,
 }
 
 impl<'a> RawReader<'a> {
-    pub(crate) fn new(api: &'a Api, caller: &'a Caller, source: Option<UsageSource>) -> RawReader<'a> {
+    pub(crate) fn new(
+        api: &'a Api,
+        caller: &'a Caller,
+        limits: &'a QueryLimits,
+        source: Option<UsageSource>,
+    ) -> RawReader<'a> {
         RawReader {
             api,
             caller,
+            limits,
             source,
             view: RawView::Served,
             memory: api.reservation(caller),
             missing: Missing::new(),
             bytes: 0,
+            series_count: 0,
         }
     }
 
@@ -64,6 +75,10 @@ impl<'a> RawReader<'a> {
     ) -> Result<Vec<RawSeries>, ApiError> {
         if range.mint >= range.maxt {
             return Ok(Vec::new());
+        }
+        // Thanos lists the series of all time, as `/api/v1/series` does.
+        if samples != WantedSamples::None {
+            self.limits.check_range(range)?;
         }
         if let Some(source) = self.source {
             let source = if samples == WantedSamples::None { UsageSource::Lookup } else { source };
@@ -104,9 +119,11 @@ impl<'a> RawReader<'a> {
                 let first = found.len();
                 let wanted = batch?.into_iter().filter(|series| shard.contains(series.id));
                 found.extend(wanted.map(|series| RawSeries { labels: series.labels, chunks: series.chunks }));
+                self.limits.check_series(self.series_count + found.len() as u64)?;
                 self.keep(found[first..].iter().map(RawSeries::memory_bytes).sum::<usize>() as u64)?;
             }
             selection.copy_missing(&self.missing);
+            self.series_count += found.len() as u64;
             return Ok(found);
         }
     }

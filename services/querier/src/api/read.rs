@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use super::error::ApiError;
 use super::form::Form;
 use super::global::{incomplete, is_on};
+use super::query_limits::QueryLimits;
 use super::raw::{RawReader, RawView, disjoint, pieces, undecodable};
 use super::{Api, across, blocked, held, method_not_allowed, response};
 
@@ -92,7 +93,11 @@ async fn respond(api: &Api, request: Request) -> Response {
     }
     let responded = match queries {
         Ok(queries) => {
-            api.in_turn(&api.remote_reads, caller, respond_to_queries(api, caller, view, queries, response_type)).await
+            // An operator's exports and backups must work whatever the tenant may query.
+            let is_exempt = view != RawView::Served && caller.is_operator();
+            let limits = &if is_exempt { QueryLimits::default() } else { QueryLimits::new(api, caller) };
+            let response = respond_to_queries(api, caller, limits, view, queries, response_type);
+            limits.run(api, caller, Box::pin(api.in_turn(&api.remote_reads, caller, response))).await
         }
         Err(error) => Err(ApiError::internal(error)),
     };
@@ -140,6 +145,7 @@ async fn decode(
 async fn respond_to_queries(
     api: &Api,
     caller: &Caller,
+    query_limits: &QueryLimits,
     view: RawView,
     queries: Vec<RemoteReadQuery>,
     response_type: ResponseType,
@@ -157,7 +163,7 @@ async fn respond_to_queries(
         // Exports, backups, imports and restores are no uses.
         RawView::Stored(_) => None,
     };
-    let mut reader = RawReader::new(api, caller, source);
+    let mut reader = RawReader::new(api, caller, query_limits, source);
     reader.view = view;
     let mut results = Vec::new();
     for RemoteReadQuery { range, matchers, is_labels_only } in queries {

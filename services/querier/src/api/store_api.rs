@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use super::error::{ApiError, ErrorType};
 use super::global::incomplete;
+use super::query_limits::QueryLimits;
 use super::raw::{RawReader, RawView, disjoint, pieces, undecodable, with_name};
 use super::{Api, global, held, response};
 
@@ -148,7 +149,9 @@ impl StoreApi {
         let aborts = request.aborts;
         let (messages, missing) = match method {
             StoreApiMethod::Series => {
-                api.in_turn(&self.slots, caller, self.series(caller, request, compression)).await?
+                let limits = &QueryLimits::new(api, caller);
+                let series = api.in_turn(&self.slots, caller, self.series(caller, limits, request, compression));
+                limits.run(api, caller, Box::pin(series)).await?
             }
             StoreApiMethod::LabelNames | StoreApiMethod::LabelValues => {
                 api.in_turn(&self.slots, caller, self.texts(caller, request, compression)).await?
@@ -199,11 +202,12 @@ impl StoreApi {
     async fn series(
         &self,
         caller: &Caller,
+        limits: &QueryLimits,
         request: StoreApiRequest,
         compression: GrpcCompression,
     ) -> Result<(Messages, Vec<String>), ApiError> {
         let api = &*self.api;
-        let mut reader = RawReader::new(&self.api, caller, Some(usage::UsageSource::StoreApi));
+        let mut reader = RawReader::new(&self.api, caller, limits, Some(usage::UsageSource::StoreApi));
         if request.names_aggregates {
             reader.view = RawView::ServedRaw;
         }

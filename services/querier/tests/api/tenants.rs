@@ -592,3 +592,93 @@ async fn the_metric_shows_the_concurrency_limit_of_a_small_node() {
     let _api = api_in(process.clone(), &stores, evaluator(&stores, 20), options);
     assert!(process.metrics.encode().contains("\nprometheus_engine_queries_concurrent_max 10\n"));
 }
+
+/// An evaluator whose tenant `a` has these settings.
+fn with_limits_of_a(stores: &Arc<Stores>, settings: &str) -> Evaluator {
+    let file = config::tenants::parse_tenants(&format!("{{enabled: true, tenants: {{a: {{{settings}}}, b: }}}}"), "");
+    evaluator(stores, 4).with_tenants(Tenants::new(file.unwrap()))
+}
+
+/// The error of a remote read of `x` from time 0 on.
+async fn remote_read_error(router: &Router, tenants: &str, end_ms: i64) -> Option<String> {
+    let range = model::TimeRange::new(model::TimestampMs(0), model::TimestampMs(end_ms + 1));
+    let matchers = vec![model::Matcher::equal("__name__", "x")];
+    let body = remote_read::RemoteReadQuery { range, matchers, is_labels_only: false }.to_request();
+    let (status, body) = send(router, tenants, Request::post("/api/v1/read").body(body.into()).unwrap()).await;
+    (status != 200).then(|| String::from_utf8_lossy(&body).trim().to_owned())
+}
+
+#[tokio::test]
+async fn the_range_of_a_query_includes_its_windows_and_subqueries() {
+    let stores = Arc::new(three());
+    let router = api(&stores, with_limits_of_a(&stores, "max_query_range: 1h"), ApiOptions::default()).router();
+    let error = "the query reads too long a time range: max_query_range of tenant a is 1h";
+    for (route, is_rejected) in [
+        ("query_range?start=0&end=3600&step=60&query=x", false),
+        ("query_range?start=0&end=3660&step=60&query=x", true),
+        ("query_range?start=0&end=3000&step=60&query=rate(x[10m])", false),
+        ("query_range?start=0&end=3000&step=60&query=rate(x[11m])", true),
+        ("query?time=0&query=x[1h]", false),
+        ("query?time=0&query=x + x offset 1w", false),
+        ("query?time=0&query=x + sum_over_time(x[61m])", true),
+        ("query?time=0&query=max_over_time(rate(x[20m])[30m:1m])", false),
+        ("query?time=0&query=max_over_time(rate(x[40m])[30m:1m])", true),
+        ("query?time=0&query=x&lookback_delta=2h", true),
+        ("explain?time=0&query=rate(x[2h])", true),
+        ("changes?start=0&end=7200&match[]=x", true),
+    ] {
+        for tenants in ["a", "a|b"] {
+            assert_eq!(get(&router, tenants, route).await["error"].as_str(), is_rejected.then_some(error), "{route}");
+        }
+        assert_eq!(get(&router, "b", route).await["status"], "success", "{route}");
+    }
+    assert_eq!(remote_read_error(&router, "a", 3_600_000).await, None);
+    assert_eq!(remote_read_error(&router, "a", 3_600_001).await.as_deref(), Some(error));
+    assert_eq!(remote_read_error(&router, "b", 3_600_001).await, None);
+}
+
+#[tokio::test]
+async fn the_series_of_queries_and_remote_reads_are_limited_but_not_those_of_rules() {
+    let stores = Arc::new(three());
+    let error = "the query reads too many series: max_series_per_query of tenant a is 1";
+    for (max, error) in [(2, None), (1, Some(error))] {
+        let evaluator = with_limits_of_a(&stores, &format!("max_series_per_query: {max}"));
+        let router = api(&stores, evaluator.clone(), ApiOptions::default()).router();
+        for route in ["query?time=0", "query_range?start=0&end=60&step=1", "explain?time=0"] {
+            assert_eq!(get(&router, "a", &format!("{route}&query=sum(x)")).await["error"].as_str(), error, "{route}");
+        }
+        assert_eq!(remote_read_error(&router, "a", 1000).await.as_deref(), error);
+        let expr = promql::parse_expr("x", &promql::ParseOptions::STABLE).unwrap();
+        let params = promql_engine::QueryParams::instant(model::TimestampMs(0));
+        evaluator.evaluate(&id("a"), &expr, params, Duration::from_secs(60)).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_timeout_of_a_tenant_is_named_unless_the_client_has_set_less() {
+    let stores = Arc::new(Stores { gate: Some(Arc::new(Semaphore::new(0))), ..three() });
+    let router = |timeout| api(&stores, with_limits_of_a(&stores, timeout), ApiOptions::default()).router();
+    let short = router("query_timeout: 50ms");
+    let mut errors = vec![remote_read_error(&short, "a", 1000).await.unwrap()];
+    for route in ["query?query=x", "query?query=x&timeout=1h", "explain?query=x"] {
+        errors.push(get(&short, "a", route).await["error"].as_str().unwrap().to_owned());
+    }
+    assert!(errors.iter().all(|error| error.ends_with(": query_timeout of tenant a is 50ms")), "{errors:?}");
+    let response = get(&router("query_timeout: 2m"), "a", "query?query=x&timeout=0.01").await;
+    assert!(response["errorType"] == "timeout" && !response.to_string().contains("query_timeout"), "{response}");
+}
+
+#[tokio::test]
+async fn queries_and_remote_reads_share_the_concurrency_of_their_tenant() {
+    let gate = Arc::new(Semaphore::new(0));
+    let stores = Arc::new(Stores { gate: Some(gate.clone()), ..three() });
+    let router = api(&stores, with_limits_of_a(&stores, "max_concurrent_queries: 1"), ApiOptions::default()).router();
+    let of_read = router.clone();
+    let read = tokio::spawn(async move { remote_read_error(&of_read, "a", 1000).await });
+    until(|| stores.selected.lock().len() == 1).await;
+    assert_eq!(get(&router, "a", "query?query=1&timeout=0.05").await["errorType"], "timeout");
+    assert_eq!(get(&router, "b", "query?query=1").await["status"], "success");
+    gate.add_permits(1000);
+    assert_eq!(get(&router, "a", "query?query=x").await["status"], "success");
+    assert_eq!(read.await.unwrap(), None);
+}

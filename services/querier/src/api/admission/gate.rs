@@ -2,8 +2,9 @@
 //!
 //! The evaluator's slots cannot do that: a query gives its slot up while it waits, also for busy ingesters. Here a
 //! query counts while it is [`limits::Busy`]. A started query is never paused, so the count can exceed the limit.
+//! A tenant's own limit counts all its started queries, busy or not.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -63,12 +64,16 @@ pub(crate) struct Ticket<'a> {
 #[derive(Default)]
 struct State {
     last_number: u64,
-    /// Has only the tenants with busy or waiting queries.
+    /// Has only the tenants with started or waiting queries.
     queues: HashMap<TenantId, Queue>,
 }
 
 #[derive(Default)]
 struct Queue {
+    /// The numbers of the started queries.
+    started: BTreeSet<u64>,
+    /// The tenant's `max_concurrent_queries`, when its last query arrived.
+    started_max: Option<u64>,
     /// Since when each query has been busy, keyed by its number.
     busy: BTreeMap<u64, Instant>,
     /// Queries that have succeeded while others waited, since one was last slow. Each raises the limit by one. While no
@@ -115,15 +120,26 @@ impl QueryGate {
         })
     }
 
+    #[cfg(test)]
+    async fn enter<'a>(&'a self, tenant: &'a TenantId, waiting_max: usize) -> Result<Ticket<'a>, Shed> {
+        self.enter_within(tenant, waiting_max, None).await
+    }
+
     /// Waits until the query may start. If over `waiting_max` queries of all tenants wait, the longest queue loses its
     /// oldest. Cancel-safe.
-    pub(crate) async fn enter<'a>(&'a self, tenant: &'a TenantId, waiting_max: usize) -> Result<Ticket<'a>, Shed> {
+    pub(crate) async fn enter_within<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        waiting_max: usize,
+        started_max: Option<u64>,
+    ) -> Result<Ticket<'a>, Shed> {
         let (start, started) = oneshot::channel();
         let ticket = {
             let mut state = self.state.lock();
             state.last_number += 1;
             let number = state.last_number;
             self.update(&mut state, tenant, |queue| {
+                queue.started_max = started_max;
                 queue.waiting.insert(number, Waiter { since: Instant::now(), start });
             });
             if state.queues.values().map(|queue| queue.waiting.len()).sum::<usize>() > waiting_max
@@ -161,9 +177,11 @@ impl QueryGate {
         }
         let busy_max = self.limits.busy_max_after(queue.quick_count);
         while queue.busy.len() < busy_max
+            && queue.started_max.is_none_or(|max| (queue.started.len() as u64) < max)
             && let Some((number, waiter)) = self.pop_next(queue)
         {
             self.record_delay(&waiter);
+            queue.started.insert(number);
             queue.busy.insert(number, now);
             // If the query was cancelled, its ticket removes it.
             waiter.start.send(()).unwrap_or_default();
@@ -172,7 +190,7 @@ impl QueryGate {
             queue.overloaded_since = None;
             // Under a steady load, the next burst must not find a limit that an earlier one has raised.
             queue.quick_count = queue.quick_count.min(queue.busy.len().saturating_sub(self.limits.concurrency_max));
-            if queue.busy.is_empty() {
+            if queue.started.is_empty() {
                 state.queues.remove(tenant);
             }
         }
@@ -192,6 +210,10 @@ impl QueryGate {
     }
 
     fn record_overload(&self, queue: &mut Queue) {
+        // A tenant that waits for its own limit shows no overload of the node.
+        if queue.started_max.is_some_and(|max| max < self.limits.busy_max() as u64) {
+            return;
+        }
         if queue.overloaded_since.get_or_insert_with(Instant::now).elapsed() >= REPORT_AFTER {
             let description = "More queries arrive than this node can serve. The oldest ones time out or get 503.";
             let advice = "Find their source in /api/v1/status/queries, or add CPU to the busiest role.";
@@ -233,6 +255,7 @@ impl Ticket<'_> {
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         self.update(|queue| {
+            queue.started.remove(&self.number);
             if queue.busy.remove(&self.number).is_some() && self.has_succeeded && !queue.waiting.is_empty() {
                 queue.quick_count += 1;
             }

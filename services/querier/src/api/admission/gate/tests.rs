@@ -179,3 +179,24 @@ async fn a_small_node_starts_only_its_scaled_number_of_queries() {
     let started = Vec::from_iter(std::iter::from_fn(|| gate.enter(&tenant, 1000).now_or_never()));
     assert_eq!((started.len(), gate.limit()()), (10, 10));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_of_a_tenant_counts_idle_queries_and_is_no_overload() {
+    let gate = gate(20);
+    let [a, b] = ["a", "b"].map(tenant);
+    let first = gate.enter_within(&a, 1000, Some(1)).await.unwrap();
+    let mut idle = Box::pin(first.run(std::future::pending::<Result<(), ()>>()));
+    assert!(idle.as_mut().now_or_never().is_none());
+    for _ in 0..10 {
+        assert!(timeout(10 * SECOND, gate.enter_within(&a, 1000, Some(1))).await.is_err());
+    }
+    let mut second = Box::pin(gate.enter_within(&a, 1000, Some(1)));
+    assert!(second.as_mut().now_or_never().is_none());
+    for _ in 0..10 {
+        assert!(timeout(10 * SECOND, gate.enter_within(&a, 1000, Some(1))).await.is_err());
+    }
+    assert!(gate.enter(&b, 1000).now_or_never().is_some() && problems(&gate).is_empty());
+    drop(idle);
+    drop(second.await.unwrap());
+    assert!(gate.state.lock().queues.is_empty());
+}
