@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::inline::InlineBudget;
 use crate::metrics::QueryMetrics;
-use crate::{ActiveQueries, QueryLog, QueryProgress, QueryStep, SharedReads, Trace};
+use crate::{ActiveQueries, QueryCharge, QueryLog, QueryProgress, QueryStep, SharedReads, Trace};
 pub use slot::{JobCounter, JobGuard, run_in_slot};
 use summaries::SummaryCache;
 
@@ -420,6 +420,8 @@ impl Evaluator {
         let queued = tokio::time::timeout_at(deadline, self.take_slot(tenant, &text)).await;
         let slot = queued.map_err(|_| EvaluateError::TimedOut { stage: "query execution" })?;
         let started = self.begin(QueryStep::Plan);
+        let charge = self.charge(tenant);
+        charge.iter().filter(|_| self.memory.purpose() == MemoryPurpose::Rules).for_each(QueryCharge::count_query);
         let is_partitioned = params.step > DurationMs::ZERO && params.step <= PARTITIONED_STEP_MAX;
         let partition_series = is_partitioned.then_some(PARTITION_SERIES);
         let plan = self.plan(expr, QueryParams { partition_series, ..params });
@@ -445,6 +447,7 @@ impl Evaluator {
                     evaluation: planned.elapsed(),
                 };
                 self.metrics.evaluated(&timings, result.stats.samples_decoded);
+                charge.iter().for_each(|charge| charge.count_samples(result.stats.samples_decoded));
                 Ok(QueryOutcome { result, timings, missing, text, memory })
             }
             Err(_) => {

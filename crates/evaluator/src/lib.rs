@@ -19,6 +19,7 @@ pub mod result_cache;
 mod shared_reads;
 mod steps;
 mod task;
+mod tenant_costs;
 mod trace;
 
 pub use across::{AcrossTenants, NamedTenant};
@@ -34,4 +35,5 @@ pub use query_log::QueryLog;
 pub use shared_reads::SharedReads;
 pub use steps::{QueryStep, StepTimer};
 pub use task::{PlannedTask, TaskRejection};
+pub use tenant_costs::QueryCharge;
 pub use trace::{EvaluationPlace, SliceTrace, TaskTrace, Trace};

@@ -15,6 +15,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
 use crate::Timings;
+use crate::tenant_costs::TenantCosts;
 
 /// Upper bounds of the duration buckets, in seconds.
 const DURATION_BOUNDS: [f64; 4] = [0.01, 0.1, 1.0, 10.0];
@@ -37,6 +38,7 @@ pub(crate) struct QueryMetrics {
     /// Queries that run or wait.
     pub(crate) queries: Gauge,
     samples: Counter,
+    pub(crate) tenant_costs: TenantCosts,
     pub(crate) summary_hits: Counter,
     pub(crate) summary_recordings: Counter,
     summaries: SummaryFamily,
@@ -64,6 +66,7 @@ impl Default for QueryMetrics {
         QueryMetrics {
             queries,
             samples,
+            tenant_costs: TenantCosts::default(),
             summary_hits: Counter::default(),
             summary_recordings: Counter::default(),
             summaries,
@@ -82,6 +85,7 @@ impl QueryMetrics {
             let help = "The current number of queries being executed or waiting";
             r.register("prometheus_engine_queries", help, self.queries.clone());
             r.register_collector(Box::new(concurrency_max));
+            self.tenant_costs.register(r);
             let help = "The total number of samples loaded by all queries";
             r.register("prometheus_engine_query_samples", help, self.samples.clone());
             let help = "Selectors whose old samples came from summaries";

@@ -14,7 +14,7 @@ const HEADER_CHARS_MAX: usize = 128;
 pub struct RequestClient {
     pub address: Option<IpAddr>,
     pub user_agent: Option<String>,
-    /// The name of the token with which the client writes.
+    /// The name of the client's token.
     pub token: Option<String>,
 }
 

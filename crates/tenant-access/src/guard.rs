@@ -62,11 +62,11 @@ impl Guard {
         let route = routes::route(request.method(), request.uri().path());
         if route == Some(Route::Needs(Need::Permission(Permission::Write))) {
             self.apply_thanos_header(in_force, request.headers_mut(), login);
-            if let Ok(Some((_, token))) = identity::token(&in_force.loaded, request.headers())
-                && in_force.loaded.file.enabled
-            {
-                request.extensions_mut().insert(TokenName(token.name.clone()));
-            }
+        }
+        if in_force.loaded.file.enabled
+            && let Ok(Some((_, token))) = identity::token(&in_force.loaded, request.headers())
+        {
+            request.extensions_mut().insert(TokenName(token.name.clone()));
         }
         let method = request.method();
         let path = request.uri().path();

@@ -116,6 +116,25 @@ pub(crate) struct BucketView {
     pub(crate) ends_wait: bool,
 }
 
+impl BucketView {
+    /// The size of the blocks that each tenant's queries read, by its name. Empty while multi-tenancy is off.
+    fn bytes_by_tenant(&self) -> BTreeMap<String, u64> {
+        let file = &self.tenants;
+        if !file.enabled {
+            return BTreeMap::new();
+        }
+        let mut by_tenant = BTreeMap::from_iter(file.tenants.keys().map(|tenant| (file.name(tenant).to_owned(), 0)));
+        for (ulid, meta) in self.metas.iter().filter(|(ulid, _)| !self.superseded.contains_key(ulid)) {
+            if let Some(tenant) = model::TenantId::new(bucket::tenant_of(meta))
+                && let Some(objects) = self.listed.get(ulid).filter(|objects| !objects.has_deletion_mark)
+            {
+                *by_tenant.entry(file.name(&tenant).to_owned()).or_default() += objects.bytes;
+            }
+        }
+        by_tenant
+    }
+}
+
 impl Compactor {
     pub fn new(config: Config) -> Compactor {
         Compactor {
@@ -186,6 +205,7 @@ impl Compactor {
             self.remove_unfinished_uploads().await?;
         }
         let mut view = self.look().await?;
+        self.config.metrics.stored_bytes.set(view.bytes_by_tenant());
         if does_chores {
             let ages = self.follow_tenants(&view).await?;
             let ages = self.follow_series(&mut view, ages).await?;

@@ -1,9 +1,16 @@
 //! Metrics of the compactor. They have Prometheus' names where Prometheus has the same metric.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use model::TimestampMs;
+use parking_lot::Mutex;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 
 /// Metrics of a compactor. Clones share them.
@@ -27,6 +34,7 @@ pub struct Metrics {
     pub expired_by_size: Counter,
     /// When the last round ended without an error.
     pub last_round_seconds: Gauge,
+    pub stored_bytes: StoredBytes,
 }
 
 impl Metrics {
@@ -55,6 +63,32 @@ impl Metrics {
         for (name, help, gauge) in gauges {
             registry.register(name, help, gauge.clone());
         }
+        registry.register_collector(Box::new(self.stored_bytes.clone()));
+    }
+}
+
+/// The size of each tenant's blocks, by the tenant's name. Clones share the metric.
+#[derive(Clone, Debug, Default)]
+pub struct StoredBytes(Arc<Mutex<BTreeMap<String, u64>>>);
+
+impl StoredBytes {
+    pub(crate) fn set(&self, by_tenant: BTreeMap<String, u64>) {
+        *self.0.lock() = by_tenant;
+    }
+}
+
+impl Collector for StoredBytes {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
+        let by_tenant = self.0.lock().clone();
+        if by_tenant.is_empty() {
+            return Ok(());
+        }
+        let name = "narthex_compactor_tenant_stored_bytes";
+        let mut family = encoder.encode_descriptor(name, "Size of a tenant's blocks", None, MetricType::Gauge)?;
+        by_tenant.iter().try_for_each(|(tenant, bytes)| {
+            let gauge = ConstGauge::new(i64::try_from(*bytes).unwrap_or(i64::MAX));
+            gauge.encode(family.encode_family(&[("tenant", tenant.as_str())])?)
+        })
     }
 }
 

@@ -636,7 +636,7 @@ fn the_values_for_kube_prometheus_stack_add_its_alertmanager_and_our_dashboards(
     chart.write("prometheus.yml", config)?;
     chart.run(binary()?, &["tool", "check", "config", "prometheus.yml"])?;
     assert_eq!(with_flag(&objects, "--kubernetes.monitors.file-namespaces=$(NAMESPACE),monitoring"), "narthex");
-    for name in ["cluster", "process", "scaling", "writes-and-queries"] {
+    for name in ["cluster", "process", "scaling", "tenants", "writes-and-queries"] {
         let map = &objects[&format!("ConfigMap/narthex-dashboard-{name}")];
         assert_eq!(map["metadata"]["labels"]["grafana_dashboard"], "1");
         assert_eq!(map["data"][format!("narthex-{name}.json")], read(&format!("deploy/mixin/dashboards/{name}.json"))?);

@@ -11,7 +11,10 @@ use e2e::narthex::{Setup, binary};
 use e2e::wait;
 use e2e::write::Series;
 use harness::now_ms;
-use serde_json::Value;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::documents::code_after;
 
 const DASHBOARDS: [&str; 4] = [
     include_str!("../../../deploy/mixin/dashboards/cluster.json"),
@@ -112,4 +115,75 @@ fn every_expression_of_alerts_and_dashboards_finds_its_series() -> Result<()> {
         }
     }
     one.stop()
+}
+
+#[test]
+fn the_dashboard_of_tenants_shows_what_a_tenant_costs_and_its_queries_name_their_sender() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let setup = Setup::narthex(folder.path())?;
+    let samples = folder.path().join("samples.om");
+    std::fs::write(&samples, format!("old 1 {}\n# EOF\n", now_ms() / 1000 - 86_400))?;
+    let rules = "groups: [{name: g, interval: 1s, rules: [{record: total, expr: sum(orders)}]}]";
+    std::fs::write(folder.path().join("a.yml"), rules)?;
+    let rights = ["read", "write", "upload"];
+    let token = json!({"name": "grafana", "sha256": harness::hex(&Sha256::digest("secret")), "rights": rights});
+    let a = json!({"max_series": 1000, "rule_files": ["a.yml"], "tokens": [token]});
+    let tenants = folder.path().join("tenants.yml");
+    std::fs::write(&tenants, json!({"enabled": true, "tenants": {"a": a, "idle": {}}}).to_string())?;
+    let setup =
+        setup.with_flag(&format!("--tenants.file={}", tenants.display())).with_flag("--web.enable-block-upload");
+    let mut server = setup.clone().with_config(&config(&[&setup.address()], "")).start()?;
+
+    std::fs::write(folder.path().join("a.token"), "secret")?;
+    let mut import = e2e::process::command(&binary()?);
+    import.args(["tool", "import", "--token-file=a.token", &format!("--url=http://{}", setup.address())]);
+    let output = import.arg("--from=samples.om").current_dir(folder.path()).output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+    let mut of_a = setup.client().with_header("Authorization", "Bearer secret").with_header("X-Grafana-User", "bob");
+    for expr in expressions(include_str!("../../../deploy/mixin/dashboards/tenants.json"))? {
+        wait::until_ok(&expr, PATIENCE, || {
+            let too_old = Series::new("late", &[]).with_sample(now_ms() - 5 * 3_600_000, 1.0);
+            ensure!(e2e::write::push(&mut of_a, &[too_old]).is_err());
+            e2e::write::push(&mut of_a, &[Series::new("orders", &[]).with_sample(now_ms(), 1.0)])?;
+            e2e::api::query(&mut of_a, "orders", now_ms())?;
+            let costs = server.query(&format!("({expr}) > 0"), now_ms())?;
+            let has = |tenant: &str| costs.series().iter().any(|one| one.labels.values().any(|value| value == tenant));
+            ensure!((has("a") || expr.contains("build_info")) && !has("idle"), "{costs:?}");
+            Ok(())
+        })?;
+    }
+    let listed = e2e::api::get(&mut of_a, "/api/v1/status/queries")?;
+    ensure!(listed["slowest"][0]["token"] == "grafana" && listed["slowest"][0]["user"] == "bob", "{listed}");
+    server.stop()
+}
+
+#[test]
+fn the_query_of_the_guide_gives_the_bill_of_a_month() -> Result<()> {
+    let query = code_after(include_str!("../../../docs/guides/tenants.md"), "## Show who costs what", "promql")?;
+    // A sample each hour. The tenant `b` never queries, and has its blocks for half of the month.
+    let series = [
+        (r#"narthex_distributor_tenant_received_samples_total{tenant="a",instance="1"}"#, "0+1000000x720"),
+        (r#"narthex_distributor_tenant_received_samples_total{tenant="a",instance="2"}"#, "0+1000000x720"),
+        (r#"narthex_querier_tenant_query_seconds_total{tenant="a",source="api"}"#, "0+3600x720"),
+        (r#"narthex_querier_tenant_query_seconds_total{tenant="a",source="rules"}"#, "0+360x720"),
+        (r#"narthex_compactor_tenant_stored_bytes{tenant="a",instance="1"}"#, "50000000000+0x720"),
+        (r#"narthex_compactor_tenant_stored_bytes{tenant="a",instance="2"}"#, "50000000000+0x720"),
+        (r#"narthex_compactor_tenant_stored_bytes{tenant="b",instance="1"}"#, "_x361 100000000000+0x359"),
+    ];
+    let cents = [("a", 7200 + 7920 + 100), ("b", 100)];
+    let test = json!({"evaluation_interval": "1h", "tests": [{
+        "interval": "1h",
+        "input_series": series.map(|(series, values)| json!({"series": series, "values": values})),
+        "promql_expr_test": [{
+            "expr": format!("round(100 * {query})"),
+            "eval_time": "30d",
+            "exp_samples": cents.map(|(tenant, cents)| json!({"labels": format!("{{tenant='{tenant}'}}"), "value": cents})),
+        }],
+    }]});
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("test.yml");
+    std::fs::write(&file, test.to_string())?;
+    let output = Command::new(binary()?).args(["tool", "test", "rules"]).arg(file).output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+    Ok(())
 }

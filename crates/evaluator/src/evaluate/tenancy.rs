@@ -8,6 +8,7 @@ use promql_engine::{QueryError, QueryParams};
 use tenants::{FairSemaphore, TENANT_LABEL, Tenants};
 
 use super::{EvaluateError, Evaluator};
+use crate::QueryCharge;
 
 impl Evaluator {
     /// Serves tenants in turn and applies their limits. The queue is a new one, which earlier clones do not share.
@@ -29,6 +30,16 @@ impl Evaluator {
     /// is higher than that of a tenant that is read. Otherwise one small source would stop the alerts of all.
     pub fn with_owner_limit(self) -> Evaluator {
         Evaluator { has_owner_limit: true, ..self }
+    }
+
+    /// For a process without the query API. [`Evaluator::register`] includes these metrics.
+    pub fn register_tenant_costs(&self, process: &process::Process) {
+        process.metrics.register(|registry| self.metrics.tenant_costs.register(registry));
+    }
+
+    /// Begins to charge a tenant in the metrics. `None` while multi-tenancy is off.
+    pub fn charge(&self, tenant: &TenantId) -> Option<QueryCharge> {
+        self.metrics.tenant_costs.begin(&self.tenants.current(), tenant, self.memory.purpose())
     }
 
     /// The tenant's view of the query memory budget.

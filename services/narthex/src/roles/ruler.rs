@@ -90,7 +90,10 @@ async fn add_rules(node: &mut RunningNode, flags: &RulerFlags) -> anyhow::Result
     }
     let evaluator = match node.has(Role::Querier) {
         true => reads.evaluator_for_rules_beside_api(&settings.tenants),
-        false => reads.evaluator_for_rules(),
+        false => {
+            reads.evaluator.register_tenant_costs(&node.process);
+            reads.evaluator_for_rules()
+        }
     };
     let alerts_folder = node.flags.storage.path.join("alerts");
     let (state, stored) = match &node.mode {

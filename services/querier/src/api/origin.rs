@@ -10,6 +10,8 @@ pub(crate) struct QueryOrigin {
     /// The dashboard and the panel, from Grafana's headers.
     pub(crate) dashboard: Option<String>,
     pub(crate) panel: Option<String>,
+    /// The user of Grafana, if that has `send_user_header`.
+    pub(crate) user: Option<String>,
     /// The web UI has sent the request by itself, not for an expression of the user.
     pub(crate) is_background: bool,
     /// With `GET`, browsers send the header `Origin` only for pages of other origins.
@@ -23,6 +25,7 @@ impl QueryOrigin {
             client: RequestClient::from_request(headers, &request.extensions),
             dashboard: truncated_header(headers, "x-dashboard-uid"),
             panel: truncated_header(headers, "x-panel-id"),
+            user: truncated_header(headers, "x-grafana-user"),
             is_background: headers.contains_key("x-narthex-background"),
             has_origin_header: headers.contains_key(axum::http::header::ORIGIN),
         }
@@ -34,6 +37,8 @@ impl QueryOrigin {
         let members = [
             ("client", &address),
             ("userAgent", &self.client.user_agent),
+            ("token", &self.client.token),
+            ("user", &self.user),
             ("dashboard", &self.dashboard),
             ("panel", &self.panel),
         ];

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evaluator::{EvaluateError, Evaluator, Pushdown, QueryOutcome, QueryStep, Timings};
+use evaluator::{EvaluateError, Evaluator, Pushdown, QueryCharge, QueryOutcome, QueryStep, Timings};
 use json::{put_labels, put_list, put_number, put_text, put_timestamp, put_tree, put_uint, put_value};
 use model::{DurationMs, ExemplarSeries, Matcher, TimestampMs};
 use promql::ast::{Expr, ExprKind};
@@ -142,6 +142,7 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let view = RequestView::from_form(api, form)?;
     let evaluator = view.evaluator(&evaluator(api, form)?).counting(progress.clone());
     let execution = Execution { range: params.end - params.start, step: params.step, origin: form.origin.clone() };
+    evaluator.charge(tenant).iter().for_each(QueryCharge::count_query);
     let received = Instant::now();
     let evaluation = async {
         progress.steps.begin(QueryStep::Queue);

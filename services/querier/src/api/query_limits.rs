@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use evaluator::QueryCharge;
 use model::{DurationMs, TenantId, TimeRange};
 use promql::ast::Expr;
 use promql_engine::{QueryError, QueryParams};
@@ -146,6 +147,7 @@ impl Api {
         work: impl Future<Output = Result<T, ApiError>>,
     ) -> Result<T, ApiError> {
         let limits = QueryLimits::new(self, caller);
+        self.evaluator.charge(caller.account()).iter().for_each(QueryCharge::count_query);
         self.admitted(caller, limits.run(self, caller, Box::pin(work))).await
     }
 }

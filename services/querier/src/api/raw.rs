@@ -5,6 +5,7 @@ use std::vec::IntoIter;
 
 use bytes::Bytes;
 use chunkenc::DecodeError;
+use evaluator::QueryCharge;
 use futures::{Stream, StreamExt, stream};
 use global_view::ViewScope;
 use model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange};
@@ -86,6 +87,8 @@ impl<'a> RawReader<'a> {
             let table = self.api.options.usage.table();
             table.record_selector(self.caller.tenants(), &matchers, source, times);
         }
+        let charge = self.source.and_then(|_| self.api.evaluator.charge(self.caller.account()));
+        charge.iter().for_each(QueryCharge::count_query);
         let (store, shard) = match self.view {
             RawView::Served => (global::store(self.api, self.caller, ViewScope::Served), Shard::ALL),
             RawView::ServedRaw => (global::store(self.api, self.caller, ViewScope::ServedRaw), Shard::ALL),

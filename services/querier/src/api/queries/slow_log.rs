@@ -40,6 +40,7 @@ impl SlowLog {
             series = progress.series_read(),
             nodes = self.nodes(calls),
             client = %execution.origin.client,
+            user = execution.origin.user,
             dashboard = execution.origin.dashboard,
             panel = execution.origin.panel,
             "slow query"
