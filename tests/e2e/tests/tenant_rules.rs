@@ -201,6 +201,8 @@ fn a_cluster_keeps_jobs_rules_and_alerts_of_tenants_apart() -> Result<()> {
     cluster.start_all()?;
     let querier = &cluster.http("querier-1").to_owned();
     check_separation(&surroundings, querier, cluster.http("ruler-1"))?;
+    let metrics = cluster.text("ruler-1", "/metrics")?;
+    ensure!(metrics.contains(r#"narthex_querier_tenant_queries_total{tenant="a",source="rules"}"#), "{metrics}");
 
     let active_at = members(querier, "a", "/api/v1/alerts", "activeAt")?;
     cluster.stop("ruler-1")?;

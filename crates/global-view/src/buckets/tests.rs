@@ -396,7 +396,7 @@ fn a_blank_file_is_a_problem() {
         ForeignBuckets::from_file(
             &file,
             &|_| None,
-            &self.1,
+            &setup.1,
             None,
             &limits::Memory::default(),
             &BucketMetrics::default(),

@@ -83,6 +83,11 @@ async fn group_without_pulls() -> TestGroup {
     group
 }
 
+/// Series count twice until the apply thread has dropped the reservation of their batch.
+async fn until_none_is_pending(group: &TestGroup, n: usize) {
+    group.node(n).change(|_| Default::default()).await.unwrap();
+}
+
 fn is_deferred(reply: &PushReply) -> bool {
     matches!(reply, PushReply::Limited { ids, .. } if ids.is_empty())
 }
@@ -98,6 +103,7 @@ async fn members_that_get_batches_in_different_orders_store_the_same_series() {
     (0..3).for_each(|n| group.pull(n));
     group.settled().await;
     until("all have applied it", || (0..3).all(|n| group.node(n).limit_status().series == 80)).await;
+    until_none_is_pending(&group, 0).await;
     assert!(group.push(&[1, 2], &batches[0]).await.iter().all(|reply| matches!(reply, PushReply::Ok(_))));
     for reply in group.push(&[0, 1, 2], &batches[1]).await {
         assert!(matches!(&reply, PushReply::Limited { ids, .. } if ids.len() == 80), "{reply:?}");
@@ -121,6 +127,7 @@ async fn later_members_admit_in_turn_what_the_first_does_not_get() {
 
     group.crash(0);
     group.pull_once(1).await;
+    until_none_is_pending(&group, 1).await;
     let more = group.batch(true, &samples_of(50..60, NOW));
     assert!(matches!(group.push(&[1], &more).await[..], [PushReply::Ok(_)]), "it waits for a member that is down");
 }
@@ -144,8 +151,10 @@ async fn a_deletion_gives_the_room_back_also_after_a_restart() {
     for n in 0..3 {
         group.node(n).free(vec![deleted.clone()]).await.unwrap();
     }
-    assert!(group.write(&[0, 1], &samples_of(80..90, NOW + 1)).await);
+    // The later members take so many new series only from the first.
+    assert!(group.write(&[0], &samples_of(80..90, NOW + 1)).await);
     group.settled().await;
+    until("all have applied it", || (0..3).all(|n| group.node(n).limit_status().series == 10)).await;
     assert_eq!(group.node(0).limit_problems(), []);
     group.crash(0);
     group.start(0);

@@ -169,7 +169,11 @@ fn check_http(name: &str, address: &str, log: &str, mode: Mode) -> Result<()> {
                         continue;
                     }
                     let page = (row.routes == "the web UI").then(|| ("Accept", "text/html".to_owned()));
-                    let headers = Vec::from_iter(headers.into_iter().chain(page));
+                    // Without a name, the request would get 400 before its origin is checked.
+                    let has_no_tenant = matches!(caller, Caller::Anonymous | Caller::ForeignPage | Caller::Operator);
+                    let name = (has_no_tenant && row.without_token.ends_with("names it"))
+                        .then(|| ("X-Scope-OrgID", "anonymous".to_owned()));
+                    let headers = Vec::from_iter(headers.into_iter().chain(page).chain(name));
                     // A profile would take 30 seconds.
                     let query = if route.starts_with("/debug/") { "?seconds=x" } else { "" };
                     let status = status(address, method, &(path_of(&route, "x") + query), &headers)?;
