@@ -62,11 +62,11 @@ impl Guard {
         let route = routes::route(request.method(), request.uri().path());
         if route == Some(Route::Needs(Need::Permission(Permission::Write))) {
             self.apply_thanos_header(in_force, request.headers_mut(), login);
-            if let Ok(Some((_, token))) = identity::token(&in_force.loaded, request.headers())
-                && in_force.loaded.file.enabled
-            {
-                request.extensions_mut().insert(TokenName(token.name.clone()));
-            }
+        }
+        if in_force.loaded.file.enabled
+            && let Ok(Some((_, token))) = identity::token(&in_force.loaded, request.headers())
+        {
+            request.extensions_mut().insert(TokenName(token.name.clone()));
         }
         let method = request.method();
         let path = request.uri().path();
@@ -205,7 +205,12 @@ fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: Log
     if need == Need::Operator && identity.is_operator && !identity.has(right) {
         return Err(Denial::MissingPermission(right));
     }
-    identity.admit(need)
+    let is_unnamed = in_force.loaded.file.enabled && identity.named.is_empty();
+    let caller = identity.admit(need)?;
+    if is_unnamed && routes::needs_named_tenant(request.uri().path()) {
+        return Err(Denial::UnnamedDeletion);
+    }
+    Ok(caller)
 }
 
 /// The status of a probe, and the words for which a rolling restart waits.

@@ -5,6 +5,7 @@ use std::vec::IntoIter;
 
 use bytes::Bytes;
 use chunkenc::DecodeError;
+use evaluator::QueryCharge;
 use futures::{Stream, StreamExt, stream};
 use global_view::ViewScope;
 use model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange};
@@ -15,6 +16,7 @@ use tenant_access::Caller;
 use usage::{ReadTimes, UsageSource};
 
 use super::error::{ApiError, ErrorType};
+use super::query_limits::QueryLimits;
 use super::{Api, across, global};
 
 /// A piece of a response is complete with this many bytes.
@@ -34,24 +36,34 @@ pub(crate) enum RawView {
 pub(crate) struct RawReader<'a> {
     api: &'a Api,
     caller: &'a Caller,
+    limits: &'a QueryLimits,
     /// `None` if the read does not count as a use of the series.
     source: Option<UsageSource>,
     pub(crate) view: RawView,
     pub(crate) memory: Reservation,
     pub(crate) missing: Missing,
     bytes: u64,
+    /// The series of the earlier selectors.
+    series_count: u64,
 }
 
 impl<'a> RawReader<'a> {
-    pub(crate) fn new(api: &'a Api, caller: &'a Caller, source: Option<UsageSource>) -> RawReader<'a> {
+    pub(crate) fn new(
+        api: &'a Api,
+        caller: &'a Caller,
+        limits: &'a QueryLimits,
+        source: Option<UsageSource>,
+    ) -> RawReader<'a> {
         RawReader {
             api,
             caller,
+            limits,
             source,
             view: RawView::Served,
             memory: api.reservation(caller),
             missing: Missing::new(),
             bytes: 0,
+            series_count: 0,
         }
     }
 
@@ -65,12 +77,18 @@ impl<'a> RawReader<'a> {
         if range.mint >= range.maxt {
             return Ok(Vec::new());
         }
+        // Thanos lists the series of all time, as `/api/v1/series` does.
+        if samples != WantedSamples::None {
+            self.limits.check_range(range)?;
+        }
         if let Some(source) = self.source {
             let source = if samples == WantedSamples::None { UsageSource::Lookup } else { source };
             let times = ReadTimes::from_start(range.mint, process::clock::now());
             let table = self.api.options.usage.table();
             table.record_selector(self.caller.tenants(), &matchers, source, times);
         }
+        let charge = self.source.and_then(|_| self.api.evaluator.charge(self.caller.account()));
+        charge.iter().for_each(QueryCharge::count_query);
         let (store, shard) = match self.view {
             RawView::Served => (global::store(self.api, self.caller, ViewScope::Served), Shard::ALL),
             RawView::ServedRaw => (global::store(self.api, self.caller, ViewScope::ServedRaw), Shard::ALL),
@@ -104,9 +122,11 @@ impl<'a> RawReader<'a> {
                 let first = found.len();
                 let wanted = batch?.into_iter().filter(|series| shard.contains(series.id));
                 found.extend(wanted.map(|series| RawSeries { labels: series.labels, chunks: series.chunks }));
+                self.limits.check_series(self.series_count + found.len() as u64)?;
                 self.keep(found[first..].iter().map(RawSeries::memory_bytes).sum::<usize>() as u64)?;
             }
             selection.copy_missing(&self.missing);
+            self.series_count += found.len() as u64;
             return Ok(found);
         }
     }
