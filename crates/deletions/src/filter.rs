@@ -87,6 +87,15 @@ fn spared(
     Selection::new(series.flatten_stream().boxed(), reported)
 }
 
+/// The request whose response [`filter`] needs. It has all labels, to match the deletions.
+pub(crate) fn widened(request: SelectRequest, deleted: impl IntoIterator<Item = TimeRange>) -> SelectRequest {
+    // A deletion that reaches back to the start of the range leaves the newest sample, or none.
+    let needs_only_newest = matches!(request.samples, WantedSamples::None | WantedSamples::Newest)
+        && deleted.into_iter().all(|deleted| deleted.mint <= request.range.mint);
+    let samples = if needs_only_newest { WantedSamples::Newest } else { WantedSamples::All };
+    SelectRequest { labels: WantedLabels::All, samples, ..request }
+}
+
 pub(crate) fn filter(
     batch: SeriesBatch,
     deleted: &DeletedSeries,
@@ -126,8 +135,7 @@ impl Queryable for WithoutDeleted {
         }
         let range = request.range;
         let samples = request.samples;
-        // The filter needs all labels to match the deletions, and all samples to decide whether a series remains.
-        let request = SelectRequest { labels: WantedLabels::All, samples: WantedSamples::All, ..request };
+        let request = widened(request, deleted.iter().map(|deleted| deleted.range));
         let series: DeletedSeries = deleted.iter().collect();
         let left = self.store.select(request.clone()).map_batches(move |batch| filter(batch, &series, range, samples));
         let spared =
@@ -162,7 +170,7 @@ impl Queryable for WithoutDeleted {
             }
             let range = request.range;
             let samples = request.samples;
-            let request = SelectRequest { labels: WantedLabels::All, samples: WantedSamples::All, ..request };
+            let request = widened(request, deleted.iter().map(|deleted| deleted.range));
             without_deleted_tasks(this.store.divide(request, size).await, &deleted, range, samples)
         }
         .boxed()
@@ -215,9 +223,11 @@ mod tests {
         fn select(&self, request: SelectRequest) -> Selection {
             let one = |(id, n): (u128, &str)| {
                 let mut encoder = XorEncoder::new();
-                (1..10).for_each(|t| encoder.append(t, 1.0));
-                let mint = TimestampMs(1);
-                let maxt = TimestampMs(9);
+                let newest = request.range.maxt.0 - 1;
+                let times = if request.samples == WantedSamples::Newest { newest..=newest } else { 1..=9 };
+                let mint = TimestampMs(*times.start());
+                let maxt = TimestampMs(*times.end());
+                times.for_each(|t| encoder.append(t, 1.0));
                 let chunk = Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() };
                 let chunks = if request.samples == WantedSamples::None { Vec::new() } else { vec![chunk] };
                 Series { id: SeriesId(id), labels: Labels::from_pairs([("n", n)]).unwrap(), chunks }
@@ -296,5 +306,25 @@ mod tests {
         assert_eq!(read(map_with(r#"{n="a"}"#, 0, 9), WantedSamples::All).await, names(&["b"], all));
         assert_eq!(read(map_with(r#"{n="a"}"#, 0, 9), WantedSamples::None).await, names(&["b"], Vec::new()));
         assert_eq!(read(map_with(r#"{n="a"}"#, 0, 8), WantedSamples::None).await, names(&["b"], Vec::new()));
+    }
+
+    #[tokio::test]
+    async fn only_the_newest_samples_are_read_if_no_earlier_one_can_replace_them() {
+        let newest = |found: Vec<(String, Vec<i64>)>| {
+            let within = |(name, times): (String, Vec<i64>)| Some((name, times.into_iter().rfind(|t| *t < 8)?));
+            Vec::from_iter(found.into_iter().filter_map(within))
+        };
+        for from in -1..9 {
+            for to in from + 1..11 {
+                let map = || map_with(r#"{n="a"}"#, from, to);
+                let found = read(map(), WantedSamples::Newest).await;
+                let is_filtered = to > 0 && from < 8;
+                assert_eq!(found.last().unwrap().1.len(), if is_filtered && from > 0 { 9 } else { 1 }, "{from}..{to}");
+                let all = read(map(), WantedSamples::All).await;
+                let names = |found: &[(String, Vec<i64>)]| Vec::from_iter(found.iter().map(|one| one.0.clone()));
+                assert_eq!(names(&read(map(), WantedSamples::None).await), names(&all), "{from}..{to}");
+                assert_eq!(newest(found), newest(all), "{from}..{to}");
+            }
+        }
     }
 }

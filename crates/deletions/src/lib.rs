@@ -5,6 +5,7 @@
 
 mod filter;
 mod forget;
+mod index;
 mod request;
 mod tasks;
 
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 use cluster::{ClusterMap, MapVersion};
 use limits::{Budget, Reservation};
-use model::{Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, TimestampMs, is_legacy_label_name};
+use model::{Labels, MatchOp, Matcher, TenantId, TimeRange, TimestampMs, is_legacy_label_name};
 use parking_lot::Mutex;
 use storage::ImportedBlock;
 use tokio::sync::watch;
@@ -21,6 +22,7 @@ use tracing::error;
 
 pub use filter::WithoutDeleted;
 pub use forget::OtherCopies;
+pub use index::DeletedSeries;
 pub use request::{DeletionRequest, RequestError, SelectorTooLong, ShareExceeded};
 pub use tasks::select_without;
 
@@ -80,35 +82,6 @@ impl DeletedRange {
             |a: &Matcher, b: &Matcher| a.name() == b.name() && b.op() == MatchOp::Equal && !a.matches(b.value());
         let is_disjoint = |own: &Matcher| matchers.iter().any(|other| excludes(own, other) || excludes(other, own));
         self.tenant == *tenant && self.range.overlaps(&range) && !self.matchers.iter().any(is_disjoint)
-    }
-}
-
-/// Deletions indexed by metric name, so that a series is compared with only a few of a thousand deletions.
-#[derive(Default)]
-pub struct DeletedSeries {
-    by_metric: HashMap<String, Vec<DeletedRange>>,
-    others: Vec<DeletedRange>,
-}
-
-impl DeletedSeries {
-    /// The time ranges in which samples of a series were deleted.
-    pub fn ranges(&self, labels: &Labels) -> Vec<TimeRange> {
-        let of_metric = self.by_metric.get(labels.get(METRIC_NAME).unwrap_or_default());
-        let candidates = of_metric.into_iter().flatten().chain(&self.others);
-        candidates.filter(|deleted| deleted.matches(labels)).map(|deleted| deleted.range).collect()
-    }
-}
-
-impl<'a> FromIterator<&'a DeletedRange> for DeletedSeries {
-    fn from_iter<T: IntoIterator<Item = &'a DeletedRange>>(deletions: T) -> DeletedSeries {
-        let mut all = DeletedSeries::default();
-        for deleted in deletions {
-            match deleted.matchers.iter().find(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal) {
-                Some(metric) => all.by_metric.entry(metric.value().to_owned()).or_default().push(deleted.clone()),
-                None => all.others.push(deleted.clone()),
-            }
-        }
-        all
     }
 }
 

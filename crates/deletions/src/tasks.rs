@@ -5,11 +5,10 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use model::{Matcher, TenantId, TimeRange};
 use storage::{
-    DividedSelection, SelectRequest, Selection, Task, TaskResult, TaskSources, TaskWork, Tasks, WantedLabels,
-    WantedSamples,
+    DividedSelection, SelectRequest, Selection, Task, TaskResult, TaskSources, TaskWork, Tasks, WantedSamples,
 };
 
-use crate::filter::filter;
+use crate::filter::{filter, widened};
 use crate::{DeletedRange, DeletedSeries};
 
 /// For the node that runs a task: the series of `select` without the samples that the task lists as deleted.
@@ -21,10 +20,11 @@ pub async fn select_without<F: Future<Output = Result<Selection, E>>, E>(
     if deleted.is_empty() {
         return select(request).await;
     }
-    let series = Arc::new(series_of(&request.tenant, deleted));
     let range = request.range;
     let samples = request.samples;
-    let all = select(SelectRequest { labels: WantedLabels::All, samples: WantedSamples::All, ..request }).await?;
+    let request = widened(request, deleted.iter().map(|(_, range)| *range));
+    let series = Arc::new(series_of(&request.tenant, deleted));
+    let all = select(request).await?;
     Ok(filtered(all, series, range, samples))
 }
 
@@ -43,7 +43,7 @@ fn filtered(all: Selection, series: Arc<DeletedSeries>, range: TimeRange, sample
     all.map_batches(move |batch| filter(batch, &series, range, samples))
 }
 
-/// Applies deletions that spare no block to a selection with all labels and samples.
+/// Applies deletions that spare no block to the selection of a [`widened`] request.
 pub(crate) fn without_deleted_tasks(
     divided: DividedSelection,
     deleted: &Arc<[DeletedRange]>,
