@@ -2,7 +2,7 @@
 
 mod custom_buckets;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -44,6 +44,8 @@ pub(crate) type Starts = BTreeMap<i64, i64>;
 pub struct Store {
     samples: BTreeMap<Labels, Samples>,
     starts: BTreeMap<Labels, Starts>,
+    /// The series that have had a histogram.
+    with_histograms: BTreeSet<Labels>,
     /// Whether floats are returned as from a Parquet block.
     #[cfg(test)]
     packs: bool,
@@ -77,6 +79,7 @@ impl Store {
                         samples.insert(t, Sample::Float(v));
                     }
                     SequenceValue::Histogram { histogram, .. } => {
+                        self.with_histograms.insert(labels.clone());
                         samples.insert(t, Sample::Histogram(histogram));
                     }
                 }
@@ -84,6 +87,7 @@ impl Store {
             }
         }
         for (labels, at, h) in custom.histograms()? {
+            self.with_histograms.insert(labels.clone());
             self.samples.entry(labels).or_default().insert(at, Sample::Histogram(Arc::new(h)));
         }
         Ok(())
@@ -96,6 +100,9 @@ impl Store {
             SampleValue::Histogram(h) => Sample::Histogram(Arc::new(h.to_float())),
             SampleValue::FloatHistogram(h) => Sample::Histogram(Arc::from(h)),
         };
+        if matches!(sample, Sample::Histogram(_)) {
+            self.with_histograms.insert(labels.clone());
+        }
         self.samples.entry(labels).or_default().insert(at.0, sample);
     }
 
@@ -146,7 +153,7 @@ impl Store {
                 let within = samples.range(leaf.range.mint.0..leaf.range.maxt.0);
                 // Returns no samples beyond the request, so that tests detect requests that are too small.
                 let newest = within.last().map(|(t, sample)| (*t, sample));
-                let has_histograms = samples.values().any(|sample| matches!(sample, Sample::Histogram(_)));
+                let has_histograms = self.with_histograms.contains(labels);
                 let chunks = match leaf.samples {
                     WantedSamples::Newest if !has_histograms => chunks(newest.as_slice(), self.starts.get(labels)),
                     WantedSamples::Newest | WantedSamples::All | WantedSamples::For(_) | WantedSamples::Windows(_) => {
