@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use foldhash::HashMap;
 use model::{TenantId, TimestampMs};
 
 use crate::head::Head;
@@ -77,7 +78,7 @@ impl Head {
     /// Returns the label names of a tenant with their values, both sorted.
     pub fn label_values_counted(&self, tenant: &TenantId) -> Vec<(String, ValueCounts)> {
         let Some(tenant) = self.tenant(tenant) else { return Vec::new() };
-        let mut pairs: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
+        let mut pairs: BTreeMap<String, HashMap<String, u64>> = BTreeMap::new();
         for index in tenant.walk().map(Index::unlock) {
             for name in index.postings.names() {
                 let values = pairs.entry(name.to_owned()).or_default();
@@ -91,7 +92,12 @@ impl Head {
                 }
             }
         }
-        pairs.into_iter().map(|(name, values)| (name, values.into_iter().collect())).collect()
+        let sorted = |(name, values): (String, HashMap<String, u64>)| {
+            let mut values = Vec::from_iter(values);
+            values.sort_unstable();
+            (name, values)
+        };
+        pairs.into_iter().map(sorted).collect()
     }
 }
 

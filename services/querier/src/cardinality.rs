@@ -8,7 +8,7 @@ use role_api::HeadCardinality;
 use crate::{Ranking, TsdbStatus};
 
 /// Number of series for each value of a label.
-type Values<'a> = BTreeMap<&'a str, u64>;
+type Values<'a> = Vec<(&'a str, u64)>;
 
 impl TsdbStatus {
     /// Merges the cardinality of groups, which have no series in common. Rankings have at most `limit` entries. Takes a
@@ -16,16 +16,21 @@ impl TsdbStatus {
     pub fn from_groups(groups: &[HeadCardinality], limit: usize) -> TsdbStatus {
         let mut labels: BTreeMap<&str, Values<'_>> = BTreeMap::new();
         for (name, values) in groups.iter().flat_map(|group| &group.labels) {
-            let known = labels.entry(name).or_default();
-            for (value, count) in values {
-                *known.entry(value).or_default() += count;
-            }
+            labels.entry(name).or_default().extend(values.iter().map(|(value, count)| (value.as_str(), *count)));
+        }
+        for values in labels.values_mut() {
+            // The values of each group are sorted, and the stable sort only merges such runs.
+            values.sort_by_key(|(value, _)| *value);
+            values.dedup_by(|(value, count), (kept, sum)| {
+                *sum += if value == kept { *count } else { 0 };
+                value == kept
+            });
         }
         let by_name = |size: &dyn Fn(&str, &Values<'_>) -> u64| {
             let sizes = labels.iter().map(|(name, values)| (*name, size(name, values)));
             top(sizes.collect(), limit, |name| (*name).to_owned())
         };
-        let metrics = labels.get(METRIC_NAME).into_iter().flatten().map(|(name, count)| (*name, *count)).collect();
+        let metrics = labels.get(METRIC_NAME).into_iter().flatten().copied().collect();
         let pairs = labels.iter().flat_map(|(name, values)| values.iter().map(move |(v, count)| ((*name, *v), *count)));
         let bounds = || groups.iter().filter_map(|group| group.bounds);
         TsdbStatus {
@@ -52,8 +57,13 @@ fn text_bytes(text: &str) -> u64 {
 
 /// The entries with the largest counts; equal counts are sorted by name. Only these entries get a text.
 fn top<K: Ord>(mut entries: Vec<(K, u64)>, limit: usize, text: impl Fn(&K) -> String) -> Ranking {
-    entries.sort_unstable_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
-    entries.iter().take(limit).map(|(key, count)| (text(key), *count)).collect()
+    let by_rank = |a: &(K, u64), b: &(K, u64)| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0));
+    if limit < entries.len() {
+        entries.select_nth_unstable_by(limit, by_rank);
+        entries.truncate(limit);
+    }
+    entries.sort_unstable_by(by_rank);
+    entries.iter().map(|(key, count)| (text(key), *count)).collect()
 }
 
 #[cfg(test)]
@@ -93,5 +103,16 @@ mod tests {
         assert_eq!(shown(&status.series_by_pair), "job=node:5 __name__=cpu:4 cpu=0:2");
         assert_eq!(shown(&TsdbStatus::from_groups(&groups, 1).series_by_pair), "job=node:5");
         assert_eq!(TsdbStatus::from_groups(&[], 9).mint, None);
+    }
+
+    #[test]
+    fn a_ranking_is_the_start_of_the_full_one() {
+        let pairs = Vec::from_iter((0..200).map(|n| format!("l{}=v{}:{}", n % 3, n * 7 % 50, n % 4 + 1))).join(" ");
+        let groups = [group(1, None, &pairs), group(1, None, "l0=v0:9 l1=w:2")];
+        let full = TsdbStatus::from_groups(&groups, usize::MAX).series_by_pair;
+        assert_eq!((full.len(), full.iter().map(|(_, count)| count).sum::<u64>()), (151, 511));
+        for limit in 0..=full.len() {
+            assert_eq!(TsdbStatus::from_groups(&groups, limit).series_by_pair, full[..limit]);
+        }
     }
 }
