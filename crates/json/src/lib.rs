@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use model::{Labels, TimestampMs};
+use model::{FloatHistogram, Labels, TimestampMs};
 use promql::numbers;
 use serde_json::Value;
 
@@ -172,6 +172,40 @@ pub fn put_value(out: &mut Vec<u8>, f: f64) {
         return;
     }
     out.push(b'"');
+}
+
+/// Writes a native histogram, like [`promql::histogram_json`].
+pub fn put_histogram(out: &mut Vec<u8>, h: &FloatHistogram) {
+    out.extend_from_slice(b"{\"count\":");
+    put_value(out, h.count);
+    out.extend_from_slice(b",\"sum\":");
+    put_value(out, h.sum);
+    let mut buckets = h.ascending().filter(|bucket| bucket.count != 0.0).peekable();
+    if buckets.peek().is_some() {
+        out.extend_from_slice(b",\"buckets\":");
+        // The upper bound of a bucket is usually the lower one of the next, so its text is copied.
+        let mut previous: Option<(u64, Range<usize>)> = None;
+        put_list(out, b"[]", buckets, |out, bucket| {
+            out.extend_from_slice(match (bucket.lower_inclusive, bucket.upper_inclusive) {
+                (false, true) => b"[0,",
+                (true, false) => b"[1,",
+                (false, false) => b"[2,",
+                (true, true) => b"[3,",
+            });
+            match previous.take() {
+                Some((bits, text)) if bits == bucket.lower.to_bits() => out.extend_from_within(text),
+                _ => put_value(out, bucket.lower),
+            }
+            out.push(b',');
+            let start = out.len();
+            put_value(out, bucket.upper);
+            previous = Some((bucket.upper.to_bits(), start..out.len()));
+            out.push(b',');
+            put_value(out, bucket.count);
+            out.push(b']');
+        });
+    }
+    out.push(b'}');
 }
 
 /// Writes a number without an exponent. Returns false, and writes nothing, if the number is too large or too small for

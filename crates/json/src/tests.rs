@@ -82,3 +82,22 @@ fn repeated_values_are_written_like_the_first() {
     let points = (0..).step_by(1500).map(TimestampMs).zip([0.5, 0.5, 0.5, 0.0, -0.0]);
     assert_eq!(written(|out| put_points(out, points)), r#"[[0,"0.5"],[1.500,"0.5"],[3,"0.5"],[4.500,"0"],[6,"-0"]]"#);
 }
+
+#[test]
+fn histograms_are_written_as_promql_writes_them() {
+    let exponential = (-4..=8).flat_map(|schema| {
+        [-60, -3, 0, 40].map(|offset| {
+            let buckets = format!("buckets:[1 2.5 0 4 1e-9] offset:{offset} n_buckets:[3 1] n_offset:{offset}");
+            format!("schema:{schema} count:11.5 sum:-0.1 z_bucket:{} z_bucket_w:1e-300 {buckets}", offset & 1)
+        })
+    });
+    let custom = "schema:-53 count:3 sum:NaN custom_values:[-1 0 2.5] buckets:[1 1 0 1]";
+    for text in exponential.chain([custom.to_owned(), String::new()]) {
+        let series =
+            promql::parse_series_desc(format!("x {{{{{text}}}}}"), &|a: &FloatHistogram, _: &FloatHistogram, _| {
+                Ok(a.clone())
+            });
+        let promql::SequenceValue::Histogram { histogram, .. } = &series.unwrap().values[0] else { panic!("{text}") };
+        assert_eq!(written(|out| put_histogram(out, histogram)), promql::histogram_json(histogram), "{text}");
+    }
+}

@@ -6,7 +6,6 @@ use std::vec;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use json::{put_labels, put_list, put_number, put_points, put_text, put_timestamp, put_value};
 use model::{FloatHistogram, Labels, SampleValue, TimestampMs};
-use promql::histogram_json;
 use promql::numbers;
 use promql_engine::{RangeSeries, Reservation, Value, VectorSample};
 
@@ -221,6 +220,6 @@ fn put_histogram(out: &mut Vec<u8>, at: TimestampMs, h: &FloatHistogram) {
     out.push(b'[');
     put_timestamp(out, at);
     out.push(b',');
-    out.extend_from_slice(histogram_json(h).as_bytes());
+    json::put_histogram(out, h);
     out.push(b']');
 }
