@@ -498,7 +498,10 @@ impl Queryable for Blocks {
 
     fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let name = name.to_owned();
-        self.labels(query, Arc::new(move |block, query| block.label_values(&name, &query.matcher_sets)))
+        self.labels(
+            query,
+            Arc::new(move |block, query| block.first_label_values(&name, &query.matcher_sets, query.limit)),
+        )
     }
 }
 

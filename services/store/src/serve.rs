@@ -240,7 +240,7 @@ impl Store for BlockStore {
                 let block = serving.block.clone();
                 let LabelRequest { name, query } = request.clone();
                 let read = tokio::task::spawn_blocking(move || match name {
-                    Some(name) => block.label_values(&name, &query.matcher_sets),
+                    Some(name) => block.first_label_values(&name, &query.matcher_sets, query.limit),
                     None => block.label_names(&query.matcher_sets),
                 });
                 match read.await.map_err(|e| RpcError(e.to_string()))? {
@@ -252,7 +252,10 @@ impl Store for BlockStore {
                     Err(e) => drop(this.failed(&serving.block, e)),
                 }
             }
-            Ok(StoreLabels { served, values: values.into_iter().collect() })
+            Ok(StoreLabels {
+                served,
+                values: values.into_iter().take(request.query.limit.unwrap_or(usize::MAX)).collect(),
+            })
         }
         .boxed()
     }

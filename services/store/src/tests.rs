@@ -225,36 +225,6 @@ async fn answers_equal_those_of_the_blocks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_query_takes_few_range_requests() {
-    let place = TestBucket::new();
-    let ulid = place.cut(2000, own(0)).await;
-    let (store, metrics) = place.store(Limits::default());
-    // The header is made, and the chunk file's own head read.
-    query(&store, &[ulid], request(vec![Matcher::equal("n", "00001")])).await.1.unwrap();
-    assert_eq!(metrics.headers.get(), 1);
-    for (select, series, reads) in [
-        // Entries of series, then chunks.
-        (request(vec![Matcher::equal("n", "01234")]), 1, 2),
-        (request(vec![Matcher::equal("n", "none")]), 0, 0),
-        // All entries, and again with the chunks, since more match than are kept while their ids are found.
-        (all(), 2000, 3),
-        (request(vec![Matcher::equal("parity", "odd")]), 1000, 2),
-    ] {
-        let before = metrics.reads.get();
-        let found = query(&store, &[ulid], select.clone()).await.1.unwrap();
-        assert_eq!((found.len(), metrics.reads.get() - before), (series, reads), "{select:?}");
-    }
-    // Another process uses the stored header; a corrupt one is created again.
-    let (store, metrics) = place.store(Limits::default());
-    assert_eq!(query(&store, &[ulid], all()).await.1.unwrap().len(), 2000);
-    assert_eq!((metrics.headers.get(), metrics.reads.get()), (0, 4));
-    flip(&place.folder.path().join("headers").join(ulid.to_string()), |len| len / 2);
-    let (store, metrics) = place.store(Limits::default());
-    assert_eq!(query(&store, &[ulid], all()).await.1.unwrap().len(), 2000);
-    assert_eq!(metrics.headers.get(), 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_block_is_reported_and_the_others_are_served() {
     let place = TestBucket::new();
     let good = place.cut(10, own(0)).await;

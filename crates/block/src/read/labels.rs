@@ -47,27 +47,46 @@ impl Block {
     /// Values of the label `name` of the series that satisfy one of the sets of matchers, sorted. Without sets, those
     /// of all series.
     pub fn label_values(&self, name: &str, matcher_sets: &[Vec<Matcher>]) -> Result<Vec<String>, ReadError> {
-        with_refetch(&*self.source, || self.read_label_values(name, matcher_sets))
+        self.first_label_values(name, matcher_sets, None)
     }
 
-    fn read_label_values(&self, name: &str, matcher_sets: &[Vec<Matcher>]) -> Result<Vec<String>, ReadError> {
+    /// The first `limit` of [`Block::label_values`].
+    pub fn first_label_values(
+        &self,
+        name: &str,
+        matcher_sets: &[Vec<Matcher>],
+        limit: Option<usize>,
+    ) -> Result<Vec<String>, ReadError> {
+        with_refetch(&*self.source, || self.read_label_values(name, matcher_sets, limit.unwrap_or(usize::MAX)))
+    }
+
+    fn read_label_values(
+        &self,
+        name: &str,
+        matcher_sets: &[Vec<Matcher>],
+        limit: usize,
+    ) -> Result<Vec<String>, ReadError> {
         let mut values = BTreeSet::new();
         if name.is_empty() {
             return Ok(Vec::new());
         }
         if matcher_sets.is_empty() {
-            let all = Values { prefix: "", wanted: &|_| true };
-            self.table.scan(&self.index, name, &all, &mut |value, _| {
-                values.insert(value.to_owned());
-            })?;
+            self.values_of(name, &[], limit, &mut values)?;
         }
         for matchers in matcher_sets {
-            self.values_of(name, matchers, &mut values)?;
+            self.values_of(name, matchers, limit, &mut values)?;
         }
-        Ok(values.into_iter().collect())
+        Ok(values.into_iter().take(limit).collect())
     }
 
-    fn values_of(&self, name: &str, matchers: &[Matcher], values: &mut BTreeSet<String>) -> Result<(), ReadError> {
+    /// Adds at least the first `limit` values.
+    fn values_of(
+        &self,
+        name: &str,
+        matchers: &[Matcher],
+        limit: usize,
+        values: &mut BTreeSet<String>,
+    ) -> Result<(), ReadError> {
         let (value_count, list_bytes) = self.table.extent(name);
         if value_count == 0 {
             return Ok(());
@@ -75,7 +94,7 @@ impl Block {
         let own = |value: &str| matchers.iter().filter(|m| m.name() == name).all(|m| m.matches(value));
         let wanted = Values { prefix: "", wanted: &own };
         if matchers.iter().all(|m| m.name() == name) {
-            return self.table.scan(&self.index, name, &wanted, &mut |value, _| {
+            return self.table.scan_first(&self.index, name, &own, limit, &mut |value| {
                 values.insert(value.to_owned());
             });
         }
@@ -91,8 +110,10 @@ impl Block {
         } else {
             self.postings(matchers)?.into_iter().map(|SeriesRef(series)| series).collect()
         };
+        let mut left = limit;
         for (value, list) in lists {
-            if !values.contains(&value) && sets::intersects(&series, &self.union(vec![list])?) {
+            if left > 0 && (values.contains(&value) || sets::intersects(&series, &self.union(vec![list])?)) {
+                left -= 1;
                 values.insert(value);
             }
         }

@@ -200,6 +200,33 @@ impl PostingsTable {
         })
     }
 
+    /// Like [`Self::scan`] without a prefix, for the first `limit` values that are wanted.
+    pub(super) fn scan_first(
+        &self,
+        index: &OpenFile,
+        name: &str,
+        wanted: &dyn Fn(&str) -> bool,
+        limit: usize,
+        visit: &mut dyn FnMut(&str),
+    ) -> Result<(), ReadError> {
+        let mut groups = self.groups_of(name);
+        let mut left = limit;
+        // A group has at least one value. Doubling keeps the reads few if most values are not wanted.
+        let mut step = limit;
+        while left > 0 && !groups.is_empty() {
+            let end = groups.start + step.min(groups.len());
+            self.visit(index, name, groups.start..end, &mut |value, _| {
+                if left > 0 && wanted(value) {
+                    left -= 1;
+                    visit(value);
+                }
+            })?;
+            groups.start = end;
+            step = step.saturating_mul(2);
+        }
+        Ok(())
+    }
+
     fn groups_of(&self, name: &str) -> Range<usize> {
         match self.names.binary_search_by(|(n, _)| (**n).cmp(name)) {
             Ok(at) => self.names[at].1.clone(),

@@ -160,6 +160,26 @@ fn each_matcher_selects_what_a_naive_filter_selects() {
 }
 
 #[test]
+fn the_first_values_of_a_label_are_read_without_the_others() {
+    let one = |n: usize| Written {
+        labels: Labels::from_pairs([("id", format!("{n:05}").as_str())]).unwrap(),
+        ..random_series(&mut Random::new(1), 1).remove(0)
+    };
+    let series = Vec::from_iter((0..5000).map(one));
+    let source = Counting { block: in_memory(&series, WriterLimits::default()), read_bytes: Arc::default() };
+    let read_bytes = source.read_bytes.clone();
+    let block = Block::open(Arc::new(source)).unwrap();
+    let [few, all] = [Some(3), None].map(|limit| {
+        read_bytes.store(0, Ordering::Relaxed);
+        assert_eq!(block.first_label_values("id", &[], limit).unwrap().len(), limit.unwrap_or(5000));
+        read_bytes.load(Ordering::Relaxed)
+    });
+    assert!(10 * few < all, "{few} bytes against {all}");
+    let late = [vec![matcher("id", MatchOp::Regex, ".4.*7")]];
+    assert_eq!(block.first_label_values("id", &late, Some(2)).unwrap(), ["04007", "04017"]);
+}
+
+#[test]
 fn names_and_values_are_those_of_the_series_that_match() {
     let mut random = Random::new(41);
     let series = random_series(&mut random, 700);
@@ -174,6 +194,9 @@ fn names_and_values_are_those_of_the_series_that_match() {
             let values: BTreeSet<&str> = matching().filter_map(|s| s.labels.get(name)).collect();
             let values: Vec<&str> = values.into_iter().collect();
             assert_eq!(block.label_values(name, &sets).unwrap(), values, "{name} {sets:?}");
+            let limit = i % 7;
+            let first = block.first_label_values(name, &sets, Some(limit)).unwrap();
+            assert_eq!(first, values[..limit.min(values.len())], "{name} {sets:?} {limit}");
         }
     }
 }
