@@ -23,6 +23,11 @@ const FILES: [&str; 15] = [
 fn main() -> Result<(), Box<dyn Error>> {
     FILES.iter().for_each(|file| println!("cargo:rerun-if-changed={file}"));
     let descriptors = protox::compile(FILES, ["."])?;
-    tonic_prost_build::configure().bytes(".").build_transport(false).compile_fds(descriptors)?;
+    let mut builder = tonic_prost_build::configure().bytes(".").build_transport(false);
+    // Every request has these fields, and few use them.
+    for field in ["targets", "metadata", "rules"] {
+        builder = builder.boxed(format!(".narthex.v1.RequestFields.{field}"));
+    }
+    builder.compile_fds(descriptors)?;
     Ok(())
 }

@@ -25,7 +25,7 @@ use futures::StreamExt;
 use futures::stream::{BoxStream, unfold};
 use proto::Channel;
 use proto::v1::{PeerReply, PeerRequest, Recipient, ReplyFields, RequestFields};
-use role_api::RpcError;
+use role_api::{ReplyLimits, RpcError};
 use storage::{SelectError, SelectRequest, SeriesBatch};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -55,6 +55,7 @@ enum ReadError {
     Cut,
     Unexpected,
     TooLarge { bytes_max: usize },
+    Limit(RpcError),
     Failed(SelectError),
 }
 
@@ -75,6 +76,7 @@ impl fmt::Display for ReadError {
             ReadError::Cut => f.write_str("the answer was cut short"),
             ReadError::Unexpected => f.write_str("the answer's messages are out of order"),
             ReadError::TooLarge { bytes_max } => write!(f, "the answer is larger than {bytes_max} bytes"),
+            ReadError::Limit(error) => error.fmt(f),
             ReadError::Failed(error) => error.fmt(f),
         }
     }
@@ -166,6 +168,10 @@ impl NodeLink {
     /// The remaining time for a selection, at most that of any stream.
     fn time_for(&self, request: &SelectRequest) -> Duration {
         self.time_until(request.deadline)
+    }
+
+    fn time_within(&self, limits: &ReplyLimits) -> Duration {
+        self.time_until(limits.deadline().map(Instant::into_std))
     }
 
     fn time_until(&self, deadline: Option<std::time::Instant>) -> Duration {
@@ -261,7 +267,32 @@ pub(crate) struct ResponseReader {
 
 impl ResponseReader {
     /// Returns all items. Fails if they exceed the limit.
-    pub(crate) async fn collect<T: WireRecord>(mut self) -> Result<Vec<T>, RpcError> {
+    pub(crate) async fn collect<T: WireRecord>(self) -> Result<Vec<T>, RpcError> {
+        self.collect_with(|_| Ok(())).await
+    }
+
+    /// Receives a value that was sent in pieces, and decodes it on a thread that may block. The pieces count in `limits`
+    /// until then. `decode` also gets their length.
+    async fn decode_within<T: Send + 'static>(
+        self,
+        limits: &ReplyLimits,
+        decode: impl FnOnce(Vec<Bytes>, usize) -> Result<T, RpcError> + Send + 'static,
+    ) -> Result<T, RpcError> {
+        let received = limits.temporary();
+        let pieces: Vec<Bytes> = self.collect_with(|bytes| received.keep(bytes)).await?;
+        let decoded = tokio::task::spawn_blocking(move || {
+            let _received = received;
+            let bytes = pieces.iter().map(Bytes::len).sum();
+            decode(pieces, bytes)
+        });
+        decoded.await.map_err(|panicked| RpcError(panicked.to_string()))?
+    }
+
+    /// Like [`ResponseReader::collect`]. `reserve` is called with the length of each message.
+    async fn collect_with<T: WireRecord>(
+        mut self,
+        reserve: impl Fn(usize) -> Result<(), RpcError>,
+    ) -> Result<Vec<T>, RpcError> {
         let bytes_max = self.link.limits.collected_bytes_max;
         let messages = &mut self.messages;
         let read = async {
@@ -273,6 +304,7 @@ impl ResponseReader {
                 if bytes > bytes_max {
                     return Err(ReadError::TooLarge { bytes_max });
                 }
+                reserve(message.len()).map_err(ReadError::Limit)?;
                 match message_stream::read(&message)? {
                     StreamMessage::Fragment(from) => message_stream::items(from, &mut items)?,
                     StreamMessage::End(count) if count == items.len() as u64 => return Ok(items),

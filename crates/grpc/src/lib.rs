@@ -23,12 +23,14 @@ mod message_stream;
 mod metrics;
 mod narrowed_by;
 mod record;
+mod rules_size;
 mod service;
 mod short_ids;
 mod source_tenants;
 #[cfg(test)]
 mod tests;
 pub mod tls;
+mod wanted;
 mod windows_header;
 
 pub use connections::{Connections, OwnRoles};

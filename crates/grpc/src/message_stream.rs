@@ -45,22 +45,27 @@ fn message<R: WireRecord>(kind: u8, value: &R) -> Bytes {
     Bytes::from(out.finish())
 }
 
-/// Converts a head and available items to messages, one at a time on request.
+/// Converts a head and items to messages, one at a time on request.
 pub(crate) fn messages<H: WireRecord, T: WireRecord + Send + 'static>(
     head: &H,
-    items: Vec<T>,
+    items: impl IntoIterator<Item = T, IntoIter: Send + 'static>,
 ) -> impl Stream<Item = Bytes> + Send + 'static {
-    let end = message(kind::END, &(items.len() as u64));
     let mut items = items.into_iter().peekable();
-    let fragments = std::iter::from_fn(move || {
-        items.peek()?;
+    // `None` after the end.
+    let mut sent = Some(0_u64);
+    let rest = std::iter::from_fn(move || {
+        let count = sent.as_mut()?;
+        if items.peek().is_none() {
+            return Some(message(kind::END, &sent.take()?));
+        }
         let mut out = begin(kind::FRAGMENT);
         while let Some(item) = items.next_if(|_| out.byte_len() < FRAGMENT_BYTES) {
             item.put(&mut out);
+            *count += 1;
         }
         Some(Bytes::from(out.finish()))
     });
-    futures::stream::iter(std::iter::once(message(kind::HEAD, head)).chain(fragments).chain(std::iter::once(end)))
+    futures::stream::iter(std::iter::once(message(kind::HEAD, head)).chain(rest))
 }
 
 /// Converts a head and a stream of series to messages, one at a time on request. Series contain only the requested

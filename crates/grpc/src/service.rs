@@ -22,8 +22,10 @@ use bytes::Bytes;
 use cluster::{DecodeError, Replica};
 use futures::stream::unfold;
 use futures::{Stream, StreamExt};
+use limits::{Budget, StepwiseReservation};
+use model::TenantId;
 use proto::v1::{PeerReply, PeerRequest, Recipient, ReplyFields, RequestFields};
-use role_api::{RpcError, RpcFuture};
+use role_api::{ReplyLimits, RpcError, RpcFuture};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
@@ -134,6 +136,12 @@ impl AdmittedCall {
         decoded.map_err(|panicked| Status::internal(panicked.to_string()))?
     }
 
+    /// The limits of a reply about `tenants`. As in the querier, it counts for the first of them.
+    pub(crate) fn reply_limits(&self, budget: &Budget, tenants: &[TenantId]) -> ReplyLimits {
+        let share = tenants.first().map_or_else(|| budget.clone(), |tenant| budget.for_tenant(tenant));
+        ReplyLimits::new(StepwiseReservation::new(&share)).until(self.deadline)
+    }
+
     /// Waits for the response, until the caller's timeout.
     pub(crate) async fn wait<T>(&self, response: RpcFuture<T>) -> Result<T, Status> {
         within(self.deadline, response).await
@@ -166,12 +174,19 @@ impl AdmittedCall {
 }
 
 /// Length of the pieces in which a long value is sent.
-const PIECE_BYTES: usize = 128 << 10;
+pub(crate) const PIECE_BYTES: usize = 128 << 10;
 
 /// Divides a value that can be longer than a message.
 pub(crate) fn pieces(value: &Bytes) -> Vec<Bytes> {
     let starts = (0..value.len()).step_by(PIECE_BYTES);
     starts.map(|at| value.slice(at..value.len().min(at + PIECE_BYTES))).collect()
+}
+
+/// Keeps the memory of `limits` reserved until the last piece is taken.
+pub(crate) fn reserved(pieces: impl IntoIterator<Item = Bytes>, limits: ReplyLimits) -> impl Iterator<Item = Bytes> {
+    pieces.into_iter().inspect(move |_| {
+        let _held = &limits;
+    })
 }
 
 /// Wraps an outgoing message.

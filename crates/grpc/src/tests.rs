@@ -5,5 +5,6 @@ mod compact;
 mod connections;
 mod layout;
 mod rejections;
+mod status;
 mod streams;
 mod support;

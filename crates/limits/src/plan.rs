@@ -171,7 +171,7 @@ impl MemoryPlan {
             | MemoryPurpose::RelabelledSeries => &[Distributor, Querier],
             MemoryPurpose::KnownSeries | MemoryPurpose::Definitions => &[Distributor, Querier, Ruler, Scraper],
             MemoryPurpose::Scrapes | MemoryPurpose::ScrapeBuffer | MemoryPurpose::Discovery => &[Scraper],
-            MemoryPurpose::Queries => &[Ingester, Querier, Store],
+            MemoryPurpose::Queries => &[Ingester, Querier, Ruler, Scraper, Store],
             MemoryPurpose::ReadBodies
             | MemoryPurpose::Patterns
             | MemoryPurpose::Summaries

@@ -7,7 +7,7 @@ use cluster::NodeId;
 use model::TenantId;
 use rule_status::GroupStatus;
 
-use crate::RpcFuture;
+use crate::{ReplyLimits, RpcFuture, RuleFilter};
 
 /// The URLs of Alertmanagers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,8 +56,8 @@ pub struct RulesApiResponse {
 
 /// A ruler that evaluates rules.
 pub trait EvaluatingNode: Send + Sync + 'static {
-    /// Returns the state of the rules of each tenant, in the same order.
-    fn status(&self, tenants: &[TenantId]) -> RpcFuture<Vec<RulerStatus>>;
+    /// Returns the state of the rules of each tenant, in the same order. It can have more than `wanted` selects.
+    fn status(&self, tenants: &[TenantId], wanted: RuleFilter, limits: ReplyLimits) -> RpcFuture<Vec<RulerStatus>>;
     /// Sends the external URL of a querier to the ruler. Returns whether the ruler has the rules API.
     fn announce(&self, querier_url: String) -> RpcFuture<bool>;
     /// Handles a request of the rules API. `None` if the ruler does not have that API.

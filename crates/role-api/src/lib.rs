@@ -11,7 +11,9 @@ mod evaluating;
 mod limits;
 mod member;
 mod read_scope;
+mod reply_limits;
 mod rounds;
+mod rule_filter;
 mod scraping;
 mod sending;
 mod store;
@@ -28,7 +30,9 @@ pub use member::{
     Members, SelectReply, SnapshotReply, groups_to_read, new_groups,
 };
 pub use read_scope::{Barrier, Barriers, ReadScope, ReadScopeKind, Vouched};
+pub use reply_limits::ReplyLimits;
 pub use rounds::{RequestRounds, RoundLimits};
+pub use rule_filter::{RuleFilter, RuleGroupKey};
 pub use scraping::{ScrapingNode, ScrapingNodes};
 pub use sending::{SendingStatus, SentProgress};
 pub use store::{BlockOutline, IndexEntry, ManifestReply, Store, StoreLabels, StoreSeries, Stores, TenantBlockIndex};

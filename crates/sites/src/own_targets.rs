@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{Labels, TenantId};
-use role_api::ScrapingNode;
+use role_api::{ReplyLimits, ScrapingNode};
 use target_status::TargetFilter;
 use tokio::time::{Instant, timeout};
 
@@ -44,9 +44,11 @@ impl OwnTargets {
             let mut pause = (now - *self.first_requested_at.get_or_insert(now)).min(AGE_MAX);
             // Query one scraper at a time, because a reply can take megabytes.
             for scraper in scrapers {
-                let active = TargetFilter { dropped: false, ..TargetFilter::all() };
+                let active = TargetFilter { dropped: false, without_discovered_labels: true, ..TargetFilter::all() };
+                let limits = ReplyLimits::default().until(Some(Instant::now() + TIMEOUT));
                 // Cancel-safe because the call changes nothing.
-                let Ok(Ok(targets)) = timeout(TIMEOUT, scraper.targets(std::slice::from_ref(tenant), active)).await
+                let Ok(Ok(targets)) =
+                    timeout(TIMEOUT, scraper.targets(std::slice::from_ref(tenant), active, limits)).await
                 else {
                     pause = pause.min(4 * TIMEOUT);
                     continue;

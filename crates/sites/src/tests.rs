@@ -52,7 +52,7 @@ impl Queryable for Outside {
 }
 
 impl ScrapingNode for Outside {
-    fn targets(&self, _: &[TenantId], _: TargetFilter) -> RpcFuture<TargetsSnapshot> {
+    fn targets(&self, _: &[TenantId], _: TargetFilter, _: role_api::ReplyLimits) -> RpcFuture<TargetsSnapshot> {
         let active =
             self.targets.lock().clone().into_iter().map(|labels| ActiveTarget { labels, ..Default::default() });
         ready(Ok(TargetsSnapshot { active: active.collect(), ..Default::default() })).boxed()
@@ -66,7 +66,12 @@ impl ScrapingNode for Outside {
         pending().boxed()
     }
 
-    fn metadata(&self, _: &[TenantId], _: target_status::MetadataFilter) -> RpcFuture<Vec<TargetMetadata>> {
+    fn metadata(
+        &self,
+        _: &[TenantId],
+        _: target_status::MetadataFilter,
+        _: role_api::ReplyLimits,
+    ) -> RpcFuture<Vec<TargetMetadata>> {
         pending().boxed()
     }
 

@@ -8,7 +8,7 @@ pub fn fuzz_response(bytes: &[u8]) {
     if let Ok(mut snapshot) = read::targets(text) {
         // The last digit of a float may change.
         snapshot.active.iter_mut().for_each(|t| t.last_scrape_seconds = 0.0);
-        assert_eq!(read::targets(&response::targets(&snapshot)), Ok(snapshot));
+        assert_eq!(read::targets(&String::from_iter(response::targets(snapshot.clone()))), Ok(snapshot));
     }
     if let Ok(scrape) = read::next_scrape(text) {
         assert_eq!(read::next_scrape(&response::next_scrape(&scrape)), Ok(scrape));
@@ -17,7 +17,7 @@ pub fn fuzz_response(bytes: &[u8]) {
         assert_eq!(read::scrape_pools(&response::scrape_pools(&names)), Ok(names));
     }
     if let Ok(all) = read::metadata(text) {
-        assert_eq!(read::metadata(&response::metadata(&all)), Ok(all));
+        assert_eq!(read::metadata(&String::from_iter(response::metadata(all.clone()))), Ok(all));
     }
     if let Ok(rules) = read::relabel_rules(text) {
         let again = response::relabel_rules(&rules);

@@ -6,6 +6,7 @@
 //! This crate does not write responses to users. The querier does, with Prometheus' order of members and escapes.
 
 mod details;
+mod dropped_filter;
 #[doc(hidden)]
 pub mod fuzzing;
 mod next_scrape;
@@ -13,10 +14,12 @@ pub mod read;
 mod request;
 pub mod response;
 mod values;
+mod wire;
 
 pub use details::{
     JOB_EXAMPLES_MAX, JobStatus, RejectedSamples, RejectedTarget, SampleRejectionReason, ScrapeDetails, ScrapeErrorKind,
 };
+pub use dropped_filter::{DroppedFilter, DroppedFilterError, DroppedSelection};
 pub use next_scrape::{DroppingRule, NextScrape, NextScrapeRequest, SampleFate, ScrapedLine};
 pub use read::ReadError;
 pub use request::{MetadataFilter, ScraperRequest, ScraperRequestError, TargetFilter, split_tenants, with_tenants};

@@ -1,14 +1,12 @@
 //! Reads responses of one scraper. Unknown members are ignored. A missing member or one of another type is an error, so
 //! that an incomplete response is not used.
 
-use std::collections::BTreeMap;
-
-use model::{Labels, Metadata, MetricType, date};
 use relabel::{Draft, Fields, NameValidation, Rule};
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
-use crate::{ActiveTarget, DroppedTarget, NextScrape, TargetHealth, TargetMetadata, TargetsSnapshot};
+use crate::{NextScrape, TargetMetadata, TargetsSnapshot};
 
 /// Why a response could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,67 +20,19 @@ pub enum ReadError {
     /// A member is missing or has the wrong type.
     #[error("{0:?} in the answer is missing or not what it should be")]
     Member(&'static str),
+    /// The JSON does not fit the type of the response.
+    #[error("the answer is invalid: {0}")]
+    Type(String),
 }
 
 /// Reads a response to `targets`.
 pub fn targets(text: &str) -> Result<TargetsSnapshot, ReadError> {
-    let data = data(text)?;
-    let all = object(&data, "data")?;
-    let mut snapshot = TargetsSnapshot::default();
-    for target in array(all, "activeTargets")? {
-        snapshot.active.push(active_target(object(target, "activeTargets")?)?);
-    }
-    for target in array(all, "droppedTargets")? {
-        let target = object(target, "droppedTargets")?;
-        snapshot.dropped.push(DroppedTarget {
-            discovered_labels: labels(target, "discoveredLabels")?,
-            scrape_pool: text_of(target, "scrapePool")?,
-            relabel_rule: target.get("relabelRule").and_then(Value::as_u64).and_then(|n| usize::try_from(n).ok()),
-        });
-    }
-    if let Some(counts) = all.get("droppedTargetCounts").and_then(Value::as_object) {
-        for (pool, count) in counts {
-            let count = count.as_u64().ok_or(ReadError::Member("droppedTargetCounts"))?;
-            snapshot.dropped_counts.insert(pool.clone(), count);
-        }
-    }
-    snapshot.jobs = optional(all, "jobs")?;
-    Ok(snapshot)
-}
-
-/// Reads a member that is left out if it is empty.
-fn optional<'a, T: Deserialize<'a> + Default>(
-    of: &'a Map<String, Value>,
-    member: &'static str,
-) -> Result<T, ReadError> {
-    of.get(member).map_or(Ok(T::default()), T::deserialize).map_err(|_| ReadError::Member(member))
-}
-
-fn active_target(target: &Map<String, Value>) -> Result<ActiveTarget, ReadError> {
-    let last_scrape = date::parse(&text_of(target, "lastScrape")?).ok_or(ReadError::Member("lastScrape"))?;
-    let word = text_of(target, "health")?;
-    let health = TargetHealth::ALL.into_iter().find(|h| h.as_str() == word).ok_or(ReadError::Member("health"))?;
-    let seconds = target.get("lastScrapeDuration").and_then(Value::as_f64);
-    Ok(ActiveTarget {
-        discovered_labels: labels(target, "discoveredLabels")?,
-        labels: labels(target, "labels")?,
-        scrape_pool: text_of(target, "scrapePool")?,
-        scrape_url: text_of(target, "scrapeUrl")?,
-        global_url: text_of(target, "globalUrl")?,
-        last_error: text_of(target, "lastError")?,
-        last_scrape: Some(last_scrape).filter(|at| date::format(*at) != date::NEVER),
-        last_scrape_seconds: seconds.ok_or(ReadError::Member("lastScrapeDuration"))?,
-        health,
-        scrape_interval: text_of(target, "scrapeInterval")?,
-        scrape_timeout: text_of(target, "scrapeTimeout")?,
-        scraper: target.get("scraper").and_then(Value::as_str).map(str::to_owned),
-        details: optional(target, "details")?,
-    })
+    data(text)
 }
 
 /// Reads a response to `next_scrape`.
 pub fn next_scrape(text: &str) -> Result<Option<NextScrape>, ReadError> {
-    serde_json::from_value(data(text)?).map_err(|_| ReadError::Member("data"))
+    data(text)
 }
 
 /// Reads a response to `scrape_pools`.
@@ -93,39 +43,7 @@ pub fn scrape_pools(text: &str) -> Result<Vec<String>, ReadError> {
 
 /// Reads a response to `targets/metadata`.
 pub fn metadata(text: &str) -> Result<Vec<TargetMetadata>, ReadError> {
-    #[derive(Deserialize)]
-    #[serde(from = "Value")]
-    struct Entry(Result<TargetMetadata, ReadError>);
-
-    impl From<Value> for Entry {
-        fn from(item: Value) -> Entry {
-            Entry(object(&item, "data").and_then(metadata_entry))
-        }
-    }
-
-    /// Only one entry at a time is a tree.
-    #[derive(Deserialize)]
-    struct Envelope {
-        status: String,
-        data: Vec<Entry>,
-    }
-
-    match serde_json::from_str(text) {
-        Ok(Envelope { status, data }) if status == "success" => data.into_iter().map(|entry| entry.0).collect(),
-        _ => data(text).and(Err(ReadError::Member("data"))),
-    }
-}
-
-fn metadata_entry(item: &Map<String, Value>) -> Result<TargetMetadata, ReadError> {
-    let metric_type = metric_type(&text_of(item, "type")?).ok_or(ReadError::Member("type"))?;
-    let metadata = Metadata { metric_type, help: text_of(item, "help")?, unit: text_of(item, "unit")? };
-    Ok(TargetMetadata { target: labels(item, "target")?, family: text_of(item, "metric")?, metadata })
-}
-
-fn metric_type(word: &str) -> Option<MetricType> {
-    use MetricType::{Counter, Gauge, GaugeHistogram, Histogram, Info, StateSet, Summary, Unknown};
-    let all = [Unknown, Counter, Gauge, Histogram, GaugeHistogram, Summary, Info, StateSet];
-    all.into_iter().find(|t| t.as_str() == word)
+    data(text)
 }
 
 /// Reads the rules in a response to `targets/relabel_steps`.
@@ -162,15 +80,26 @@ fn rule(json: &Map<String, Value>) -> Result<Rule, ReadError> {
     draft.validate(NameValidation::Utf8).map_err(|_| ReadError::Member("rule"))
 }
 
-fn data(text: &str) -> Result<Value, ReadError> {
-    let mut envelope: BTreeMap<String, Value> =
-        serde_json::from_str(text).map_err(|e| ReadError::Json(e.to_string()))?;
-    match envelope.get("status").and_then(Value::as_str) {
-        Some("success") => envelope.remove("data").ok_or(ReadError::Member("data")),
-        Some("error") => {
-            let error = envelope.get("error").and_then(Value::as_str).unwrap_or("an error without words");
-            Err(ReadError::Rejected(error.to_owned()))
-        }
+#[derive(Deserialize)]
+#[serde(bound = "T: Deserialize<'de>")]
+struct Envelope<T> {
+    status: Option<String>,
+    error: Option<String>,
+    #[serde(default, deserialize_with = "present")]
+    data: Option<T>,
+}
+
+/// Tells a member that is `null` from a missing one.
+fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
+}
+
+fn data<T: DeserializeOwned>(text: &str) -> Result<T, ReadError> {
+    let Envelope { status, error, data } = serde_json::from_str(text)
+        .map_err(|e| if e.is_data() { ReadError::Type(e.to_string()) } else { ReadError::Json(e.to_string()) })?;
+    match status.as_deref() {
+        Some("success") => data.ok_or(ReadError::Member("data")),
+        Some("error") => Err(ReadError::Rejected(error.unwrap_or_else(|| "an error without words".to_owned()))),
         _ => Err(ReadError::Member("status")),
     }
 }
@@ -189,12 +118,4 @@ fn text_of(of: &Map<String, Value>, member: &'static str) -> Result<String, Read
 
 fn texts(values: &[Value], member: &'static str) -> Result<Vec<String>, ReadError> {
     values.iter().map(|v| v.as_str().map(str::to_owned).ok_or(ReadError::Member(member))).collect()
-}
-
-fn labels(of: &Map<String, Value>, member: &'static str) -> Result<Labels, ReadError> {
-    let mut pairs = Vec::new();
-    for (name, value) in object(of.get(member).unwrap_or(&Value::Null), member)? {
-        pairs.push((name.as_str(), value.as_str().ok_or(ReadError::Member(member))?));
-    }
-    Labels::from_pairs(pairs).ok_or(ReadError::Member(member))
 }

@@ -3,7 +3,7 @@
 use model::TenantId;
 use model::percent::{escape, unescape_query};
 
-use crate::NextScrapeRequest;
+use crate::{DroppedSelection, NextScrapeRequest, TargetHealth};
 
 /// The targets that a request for targets returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +14,11 @@ pub struct TargetFilter {
     pub active: bool,
     /// Whether to return targets that relabelling dropped.
     pub dropped: bool,
+    /// Only scraped targets with this [health](TargetHealth::as_str). Empty for all.
+    pub health: String,
+    /// Whether scraped targets may come without their discovered labels.
+    pub without_discovered_labels: bool,
+    pub dropped_selection: DroppedSelection,
 }
 
 /// The entries that a request for the metadata of targets returns.
@@ -62,14 +67,26 @@ pub enum ScraperRequestError {
 impl TargetFilter {
     /// Selects all targets.
     pub fn all() -> TargetFilter {
-        TargetFilter { scrape_pool: String::new(), active: true, dropped: true }
+        TargetFilter::new(String::new(), "any")
     }
 
     /// Creates a selection from the parameter `state`, with Prometheus' meaning.
     pub fn new(scrape_pool: String, state: &str) -> TargetFilter {
         let state = state.to_lowercase();
         let shows = |what: &str| state.is_empty() || state == "any" || state == what;
-        TargetFilter { scrape_pool, active: shows("active"), dropped: shows("dropped") }
+        TargetFilter {
+            scrape_pool,
+            active: shows("active"),
+            dropped: shows("dropped"),
+            health: String::new(),
+            without_discovered_labels: false,
+            dropped_selection: DroppedSelection::default(),
+        }
+    }
+
+    /// Whether scraped targets with this health are selected.
+    pub fn takes_health(&self, health: TargetHealth) -> bool {
+        self.health.is_empty() || self.health == health.as_str()
     }
 
     /// Whether targets of this pool are selected.
@@ -99,7 +116,7 @@ impl ScraperRequest {
         }
     }
 
-    /// The query, escaped.
+    /// The query, escaped. A scraper rejects unknown parameters, so the call has fields for the rest of a filter.
     pub fn query(&self) -> String {
         match self {
             ScraperRequest::Targets(wanted) if wanted.scrape_pool.is_empty() => format!("state={}", wanted.state()),
@@ -107,11 +124,8 @@ impl ScraperRequest {
                 format!("state={}&scrapePool={}", wanted.state(), escape(&wanted.scrape_pool))
             }
             ScraperRequest::ScrapePools => String::new(),
-            ScraperRequest::Metadata(MetadataFilter { family, match_target, limit }) => {
-                let limit = limit.map(|limit| limit.to_string());
-                let given = [("metric", family), ("match_target", match_target), ("limit", &limit)].into_iter();
-                Vec::from_iter(given.filter_map(|(name, value)| Some(format!("{name}={}", escape(value.as_ref()?)))))
-                    .join("&")
+            ScraperRequest::Metadata(wanted) => {
+                wanted.family.as_ref().map(|family| format!("metric={}", escape(family))).unwrap_or_default()
             }
             ScraperRequest::RelabelRules(pool) => format!("scrapePool={}&labels=%7B%7D", escape(pool)),
             ScraperRequest::NextScrape(request) => {
@@ -125,7 +139,7 @@ impl ScraperRequest {
         let known: &[&str] = match path {
             "targets" => &["state", "scrapePool"],
             "scrape_pools" => &[],
-            "targets/metadata" => &["metric", "match_target", "limit"],
+            "targets/metadata" => &["metric"],
             "targets/relabel_steps" => &["scrapePool", "labels"],
             "next_scrape" => &["request"],
             _ => return Err(ScraperRequestError::Path(path.to_owned())),
@@ -144,14 +158,8 @@ impl ScraperRequest {
             "targets" => ScraperRequest::Targets(TargetFilter::new(get("scrapePool"), &get("state"))),
             "scrape_pools" => ScraperRequest::ScrapePools,
             "targets/metadata" => {
-                let given = |name| Some(get(name)).filter(|value| !value.is_empty());
-                let limit =
-                    given("limit").map(|limit| limit.parse()).transpose().map_err(|_| ScraperRequestError::Query)?;
-                ScraperRequest::Metadata(MetadataFilter {
-                    family: given("metric"),
-                    match_target: given("match_target"),
-                    limit,
-                })
+                let family = Some(get("metric")).filter(|family| !family.is_empty());
+                ScraperRequest::Metadata(MetadataFilter { family, ..MetadataFilter::default() })
             }
             "next_scrape" => ScraperRequest::NextScrape(
                 serde_json::from_str(&get("request")).map_err(|_| ScraperRequestError::Query)?,

@@ -1,10 +1,13 @@
 //! Writes responses of one scraper, in the format of the HTTP API.
 
-use model::{Labels, date};
-use relabel::Rule;
-use serde_json::{Map, Value, json};
+use std::iter::once;
 
-use crate::{ActiveTarget, NextScrape, ScrapeDetails, TargetMetadata, TargetsSnapshot};
+use relabel::Rule;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::wire::MetadataEntry;
+use crate::{NextScrape, TargetMetadata, TargetsSnapshot};
 
 fn success(data: Value) -> String {
     json!({ "status": "success", "data": data }).to_string()
@@ -15,45 +18,27 @@ pub fn rejection(error: &str) -> String {
     json!({ "status": "error", "errorType": "bad_data", "error": error }).to_string()
 }
 
-/// Response to `targets`.
-pub fn targets(snapshot: &TargetsSnapshot) -> String {
-    let active: Vec<Value> = snapshot.active.iter().map(active_target).collect();
-    let dropped = snapshot.dropped.iter().map(|t| {
-        json!({
-            "discoveredLabels": labels(&t.discovered_labels),
-            "scrapePool": t.scrape_pool,
-            "relabelRule": t.relabel_rule,
-        })
-    });
-    success(json!({
-        "activeTargets": active,
-        "droppedTargets": dropped.collect::<Vec<Value>>(),
-        "droppedTargetCounts": snapshot.dropped_counts,
-        "jobs": snapshot.jobs,
-    }))
+/// Response to `targets`, in parts. Each target is written and freed when its part is requested.
+pub fn targets(snapshot: TargetsSnapshot) -> impl Iterator<Item = String> {
+    let TargetsSnapshot { active, dropped, unlisted_matches, dropped_counts, jobs } = snapshot;
+    let mut end = format!(r#"],"droppedTargetCounts":{},"jobs":{}"#, text(&dropped_counts), text(&jobs));
+    if unlisted_matches > 0 {
+        end = format!(r#"{end},"unlistedMatches":{unlisted_matches}"#);
+    }
+    once(r#"{"status":"success","data":{"activeTargets":["#.to_owned())
+        .chain(entries(active))
+        .chain(once(r#"],"droppedTargets":["#.to_owned()))
+        .chain(entries(dropped))
+        .chain(once(end + "}}"))
 }
 
-fn active_target(target: &ActiveTarget) -> Value {
-    let mut json = json!({
-        "discoveredLabels": labels(&target.discovered_labels),
-        "labels": labels(&target.labels),
-        "scrapePool": target.scrape_pool,
-        "scrapeUrl": target.scrape_url,
-        "globalUrl": target.global_url,
-        "lastError": target.last_error,
-        "lastScrape": target.last_scrape.map_or_else(|| date::NEVER.to_owned(), date::format),
-        "lastScrapeDuration": target.last_scrape_seconds,
-        "health": target.health.as_str(),
-        "scrapeInterval": target.scrape_interval,
-        "scrapeTimeout": target.scrape_timeout,
-    });
-    if let Some(scraper) = &target.scraper {
-        json["scraper"] = Value::from(scraper.as_str());
-    }
-    if target.details != ScrapeDetails::default() {
-        json["details"] = json!(target.details);
-    }
-    json
+/// The entries of a list, with commas between them.
+fn entries<T: Serialize>(all: impl IntoIterator<Item = T>) -> impl Iterator<Item = String> {
+    all.into_iter().enumerate().map(|(at, entry)| if at == 0 { text(&entry) } else { format!(",{}", text(&entry)) })
+}
+
+fn text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("all keys are strings")
 }
 
 /// Response to `next_scrape`. `None` if the scraper does not have the target.
@@ -66,24 +51,11 @@ pub fn scrape_pools(names: &[String]) -> String {
     success(json!({ "scrapePools": names }))
 }
 
-/// Response to `targets/metadata`. It always contains the name of the family, even if the request named one.
-pub fn metadata(all: &[TargetMetadata]) -> String {
-    // One tree for all entries would take ten times the memory of their text.
-    let entries = all.iter().map(|m| {
-        json!({
-            "target": labels(&m.target),
-            "metric": m.family,
-            "type": m.metadata.metric_type.as_str(),
-            "help": m.metadata.help,
-            "unit": m.metadata.unit,
-        })
-    });
-    let mut text = String::from(r#"{"data":["#);
-    for (i, entry) in entries.enumerate() {
-        text += if i > 0 { "," } else { "" };
-        text += &entry.to_string();
-    }
-    text + r#"],"status":"success"}"#
+/// Response to `targets/metadata`, in parts. It always contains the name of the family, even if the request named one.
+pub fn metadata(all: Vec<TargetMetadata>) -> impl Iterator<Item = String> {
+    once(r#"{"status":"success","data":["#.to_owned())
+        .chain(entries(all.into_iter().map(MetadataEntry::from)))
+        .chain(once("]}".to_owned()))
 }
 
 /// Response to `targets/relabel_steps` without labels: each step contains its rule.
@@ -109,10 +81,4 @@ fn rule(rule: &Rule) -> Value {
         json["target_label"] = json!(rule.target_label());
     }
     json
-}
-
-fn labels(labels: &Labels) -> Value {
-    let members: Map<String, Value> =
-        labels.iter().map(|label| (label.name.to_owned(), Value::from(label.value))).collect();
-    Value::Object(members)
 }

@@ -45,6 +45,7 @@ fn snapshot() -> TargetsSnapshot {
             scrape_pool: "b".to_owned(),
             relabel_rule: Some(2),
         }],
+        unlisted_matches: 2,
         dropped_counts: [("a".to_owned(), 0), ("b".to_owned(), 3)].into(),
         jobs: [(
             "b".to_owned(),
@@ -75,9 +76,9 @@ fn responses() -> Vec<String> {
     let metadata = Metadata { metric_type: MetricType::GaugeHistogram, help: "H".to_owned(), unit: "s".to_owned() };
     let metadata = TargetMetadata { target: labels(&[("job", "a")]), family: "f".to_owned(), metadata };
     vec![
-        response::targets(&snapshot()),
+        response::targets(snapshot()).collect(),
         response::scrape_pools(&["a".to_owned(), "b c".to_owned()]),
-        response::metadata(&[metadata]),
+        response::metadata(vec![metadata.clone(), metadata]).collect(),
         response::relabel_rules(&rules),
         response::rejection("no"),
     ]
@@ -103,11 +104,11 @@ fn half_an_answer_is_none() {
         (r#"{"status":"success"}"#, "\"data\" in the answer is missing or not what it should be"),
         (
             r#"{"status":"success","data":{"activeTargets":[]}}"#,
-            "\"droppedTargets\" in the answer is missing or not what it should be",
+            "the answer is invalid: missing field `droppedTargets` at line 1 column 47",
         ),
         (
             r#"{"status":"success","data":{"activeTargets":[{}],"droppedTargets":[]}}"#,
-            "\"lastScrape\" in the answer is missing or not what it should be",
+            "the answer is invalid: missing field `discoveredLabels` at line 1 column 47",
         ),
     ] {
         assert_eq!(read::targets(text).unwrap_err().to_string(), expected, "{text}");
@@ -126,12 +127,13 @@ fn what_scrapers_hold_is_united_in_the_order_of_one() {
         all.active.iter().map(|t| format!("{} {}", t.scrape_url, t.scraper.as_deref().unwrap_or("-"))).collect();
     assert_eq!(places, ["http://a:1/m s1", "http://a:1/m s2", "http://b:1/m s1", "http://b:1/m s2"]);
     assert_eq!((all.dropped.len(), &all.dropped_counts["a"], &all.dropped_counts["b"]), (2, &0, &6));
+    assert_eq!(all.unlisted_matches, 4);
     assert_eq!(all.jobs, snapshot().jobs, "each scraper finds all targets");
 }
 
 #[test]
 fn kinds_of_later_versions_are_read() {
-    let text = response::targets(&snapshot()).replace("invalidLine", "new").replace("tooOld", "new");
+    let text = String::from_iter(response::targets(snapshot())).replace("invalidLine", "new").replace("tooOld", "new");
     let details = read::targets(&text).unwrap().active.remove(0).details;
     assert_eq!(details.last_error_kind, Some(ScrapeErrorKind::Other));
     assert_eq!(details.refused_samples[0].reason, SampleRejectionReason::Other);
@@ -154,20 +156,16 @@ fn questions_are_asked_and_understood() {
     for (request, path, query) in [
         (ScraperRequest::Targets(TargetFilter::all()), "targets", "state=any"),
         (
-            ScraperRequest::Targets(TargetFilter { scrape_pool: pool.clone(), active: true, dropped: false }),
+            ScraperRequest::Targets(TargetFilter::new(pool.clone(), "active")),
             "targets",
             "state=active&scrapePool=a%20b%26c%3D%25%C3%A4",
         ),
         (ScraperRequest::ScrapePools, "scrape_pools", ""),
         (ScraperRequest::Metadata(MetadataFilter::default()), "targets/metadata", ""),
         (
-            ScraperRequest::Metadata(MetadataFilter {
-                family: Some("m".to_owned()),
-                match_target: Some("{}".to_owned()),
-                limit: Some(0),
-            }),
+            ScraperRequest::Metadata(MetadataFilter { family: Some("m".to_owned()), ..MetadataFilter::default() }),
             "targets/metadata",
-            "metric=m&match_target=%7B%7D&limit=0",
+            "metric=m",
         ),
         (ScraperRequest::RelabelRules("p".to_owned()), "targets/relabel_steps", "scrapePool=p&labels=%7B%7D"),
     ] {
@@ -224,4 +222,26 @@ fn a_scraper_without_tenants_answers_only_for_the_default_tenant() {
         assert_eq!(ScraperRequest::parse("targets", &query).is_ok(), succeeds, "{query}");
     }
     assert!(crate::split_tenants("tenants=a||b&").is_err());
+}
+
+#[test]
+fn targets_and_metadata_have_the_members_that_released_queriers_read() {
+    use serde_json::{Value, json};
+    let parsed = |text: String| serde_json::from_str::<Value>(&text).unwrap()["data"].take();
+    let plain =
+        ActiveTarget { discovered_labels: Labels::empty(), details: ScrapeDetails::default(), ..target("a", "u") };
+    let sent = TargetsSnapshot { active: vec![plain], unlisted_matches: 0, jobs: [].into(), ..snapshot() };
+    let expected = json!({
+        "activeTargets": [{
+            "discoveredLabels": {}, "labels": {"instance": "u", "job": "a"}, "scrapePool": "a", "scrapeUrl": "u",
+            "globalUrl": "u", "lastError": "Get \"x\": refused", "lastScrape": "2023-11-14T22:20:00.25Z",
+            "lastScrapeDuration": 0.0105, "health": "down", "scrapeInterval": "15s", "scrapeTimeout": "10s",
+        }],
+        "droppedTargets": [{"discoveredLabels": {"x": "y"}, "scrapePool": "b", "relabelRule": 2}],
+        "droppedTargetCounts": {"a": 0, "b": 3},
+        "jobs": {},
+    });
+    assert_eq!(parsed(response::targets(sent).collect()), expected);
+    let entry = json!({"target": {"job": "a"}, "metric": "f", "type": "gaugehistogram", "help": "H", "unit": "s"});
+    assert_eq!(parsed(responses().swap_remove(2)), json!([entry, entry]));
 }

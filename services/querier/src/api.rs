@@ -10,7 +10,6 @@ mod blocked;
 mod cached;
 mod changes;
 mod delivery;
-mod dropped_filter;
 mod episodes;
 mod error;
 mod explain;
@@ -428,6 +427,11 @@ impl Api {
     /// A memory reservation for a response that the evaluator does not build.
     fn reservation(&self, caller: &Caller) -> engine::Reservation {
         engine::Reservation::new(&self.evaluator.memory_of(caller.account()))
+    }
+
+    /// The limits for the replies of scrapers and rulers to one request.
+    fn reply_limits(&self, caller: &Caller) -> role_api::ReplyLimits {
+        role_api::ReplyLimits::new(self.reservation(caller))
     }
 
     async fn compute<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {

@@ -5,6 +5,7 @@ mod cardinality;
 #[doc(hidden)]
 pub mod fuzzing;
 mod metrics;
+mod node_call;
 mod rulers;
 mod rules_api;
 mod scrapers;
@@ -18,7 +19,7 @@ pub use scrapers::ClusterScrapers;
 pub use sources::{
     ActiveTarget, AdminError, Administration, AlertmanagerUrls, BuildInfo, DroppedTarget, ExemplarSource, Lifecycle,
     MetadataFilter, MetadataSource, NextScrape, NextScrapeRequest, Notification, ProcessSource, PublicSettings,
-    Ranking, Readiness, RuleSource, RulerStatus, RuntimeInfo, SnapshotHead, StatusSource, TargetFilter, TargetHealth,
-    TargetMetadata, TargetSource, TargetsSnapshot, TsdbStatus, WalReplay, WithWarnings,
+    Ranking, Readiness, ReplyLimits, RuleFilter, RuleSource, RulerStatus, RuntimeInfo, SnapshotHead, StatusSource,
+    TargetFilter, TargetHealth, TargetMetadata, TargetSource, TargetsSnapshot, TsdbStatus, WalReplay, WithWarnings,
 };
 pub use usage_keeper::UsageKeeper;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use model::{TenantId, TimestampMs};
-use role_api::{EvaluatingNode, EvaluatingNodes, RpcError, RulerStatus};
+use role_api::{EvaluatingNodes, ReplyLimits, RuleFilter, RulerStatus};
 use rules::GroupStatus;
-use tokio::time::error::Elapsed;
 
+use crate::node_call::call_within;
 use crate::{AlertmanagerUrls, RuleSource, WithWarnings};
 
 /// How long a ruler may take to respond.
@@ -18,8 +18,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Rulers that are queried at the same time. Limits memory.
 pub(crate) const CONCURRENT_REQUESTS_MAX: usize = 16;
-
-type StatusReply = Result<Vec<RulerStatus>, RpcError>;
 
 /// Queries all rulers that are up.
 pub struct ClusterRules(Arc<dyn EvaluatingNodes>);
@@ -31,43 +29,44 @@ impl ClusterRules {
     }
 
     /// The replies of all rulers, and a warning for each that did not respond.
-    async fn query_all(&self, tenants: &[TenantId]) -> WithWarnings<Vec<Vec<RulerStatus>>> {
+    async fn query_all(
+        &self,
+        tenants: &[TenantId],
+        wanted: &RuleFilter,
+        limits: &ReplyLimits,
+    ) -> WithWarnings<Vec<Vec<RulerStatus>>> {
         let rulers = self.0.rulers();
         let mut all: WithWarnings<Vec<Vec<RulerStatus>>> = WithWarnings::default();
         let mut requests = Vec::with_capacity(rulers.len());
         for (name, ruler) in rulers {
-            requests.push(query_ruler(name.as_str().to_owned(), ruler, tenants.to_vec()));
+            let reply =
+                call_within(TIMEOUT, limits.clone(), move |limits| ruler.status(tenants, wanted.clone(), limits));
+            requests.push(reply.map(|reply| (name, reply)).boxed());
         }
         let mut replies = stream::iter(requests).buffered(CONCURRENT_REQUESTS_MAX);
         while let Some((name, reply)) = replies.next().await {
-            let reason = match reply {
-                Ok(Ok(status)) => {
-                    all.value.push(status);
-                    continue;
+            match reply {
+                Ok(status) => all.value.push(status),
+                Err(reason) => {
+                    let name = name.as_str();
+                    all.warnings.push(format!("ruler {name} did not respond, its rules are missing: {reason}"));
                 }
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("no answer within {TIMEOUT:?}"),
-            };
-            all.warnings.push(format!("ruler {name} did not respond, its rules are missing: {reason}"));
+            }
         }
         all
     }
 }
 
-async fn query_ruler(
-    name: String,
-    ruler: Arc<dyn EvaluatingNode>,
-    tenants: Vec<TenantId>,
-) -> (String, Result<StatusReply, Elapsed>) {
-    // Cancel-safe because the request changes nothing.
-    (name, tokio::time::timeout(TIMEOUT, ruler.status(&tenants)).await)
-}
-
 impl RuleSource for ClusterRules {
-    fn status(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>> {
+    fn status(
+        &self,
+        tenants: &[TenantId],
+        wanted: RuleFilter,
+        limits: ReplyLimits,
+    ) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>> {
         let tenants = tenants.to_vec();
         async move {
-            let WithWarnings { value: replies, mut warnings } = self.query_all(&tenants).await;
+            let WithWarnings { value: replies, mut warnings } = self.query_all(&tenants, &wanted, &limits).await;
             let of_tenant = |index| merge(replies.iter().filter_map(|reply| reply.get(index)));
             let value = Vec::from_iter((0..tenants.len()).map(of_tenant));
             let lacks_groups = |status: &RulerStatus| {

@@ -7,9 +7,10 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use model::TenantId;
 use relabel::Rule;
-use role_api::{RpcFuture, ScrapingNode, ScrapingNodes};
+use role_api::{ReplyLimits, RpcError, RpcFuture, ScrapingNode, ScrapingNodes};
 use target_status::{MetadataFilter, NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
+use crate::node_call::call_within;
 use crate::{TargetSource, WithWarnings};
 
 /// How long a scraper may take to respond.
@@ -28,7 +29,7 @@ pub struct ClusterScrapers {
 type ScraperReply<T> = (String, T);
 
 /// Calls one scraper with an argument.
-type Call<A, T> = fn(&Arc<dyn ScrapingNode>, A) -> RpcFuture<T>;
+type Call<A, T> = fn(&Arc<dyn ScrapingNode>, A, ReplyLimits) -> RpcFuture<T>;
 
 impl ClusterScrapers {
     /// Finds the scrapers with `scrapers`.
@@ -47,6 +48,7 @@ impl ClusterScrapers {
         &self,
         call: Call<A, T>,
         argument: A,
+        limits: ReplyLimits,
     ) -> WithWarnings<Vec<ScraperReply<T>>> {
         let scrapers = self.scrapers.scrapers();
         let mut replies = WithWarnings::from(Vec::with_capacity(scrapers.len()));
@@ -55,7 +57,8 @@ impl ClusterScrapers {
         }
         let mut requests = Vec::with_capacity(scrapers.len());
         for (name, scraper) in scrapers {
-            requests.push(query_scraper(name.as_str().to_owned(), scraper, call, argument.clone(), self.timeout));
+            let name = name.as_str().to_owned();
+            requests.push(query_scraper(name, scraper, call, argument.clone(), self.timeout, limits.clone()));
         }
         let mut responses = stream::iter(requests).buffered(CONCURRENT_REQUESTS_MAX);
         while let Some((name, response)) = responses.next().await {
@@ -73,8 +76,8 @@ impl ClusterScrapers {
 
     async fn rules(&self, tenants: Vec<TenantId>, scrape_pool: String) -> WithWarnings<Option<Vec<Rule>>> {
         // A scraper that does not know the pool may have an older configuration. That counts as a response.
-        let replies =
-            self.query_all(|scraper, (of, pool)| scraper.relabel_rules(&of, pool), (tenants, scrape_pool)).await;
+        let call: Call<(Vec<TenantId>, String), _> = |scraper, (of, pool), _| scraper.relabel_rules(&of, pool);
+        let replies = self.query_all(call, (tenants, scrape_pool), ReplyLimits::default()).await;
         let value = replies.value.into_iter().find_map(|(_, rules)| rules);
         // All scrapers have the same configuration, so one reply is enough.
         let warnings = if value.is_some() { Vec::new() } else { replies.warnings };
@@ -88,20 +91,28 @@ async fn query_scraper<A, T>(
     call: Call<A, T>,
     argument: A,
     timeout: Duration,
-) -> ScraperReply<Result<T, String>> {
-    // Cancel-safe because the request changes nothing.
-    let response = match tokio::time::timeout(timeout, call(&scraper, argument)).await {
-        Ok(response) => response.map_err(|e| e.to_string()),
-        Err(_) => Err(format!("no answer within {timeout:?}")),
-    };
-    (name, response)
+    limits: ReplyLimits,
+) -> ScraperReply<Result<T, RpcError>> {
+    (name, call_within(timeout, limits, move |limits| call(&scraper, argument, limits)).await)
 }
 
 impl TargetSource for ClusterScrapers {
-    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
+    fn targets(
+        &self,
+        tenants: &[TenantId],
+        mut wanted: TargetFilter,
+        limits: ReplyLimits,
+    ) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
+        wanted.dropped_selection.by_labels = true;
         let tenants = tenants.to_vec();
         async move {
-            let replies = self.query_all(|scraper, (of, wanted)| scraper.targets(&of, wanted), (tenants, wanted)).await;
+            let replies = self
+                .query_all(
+                    |scraper, (of, wanted), limits| scraper.targets(&of, wanted, limits),
+                    (tenants, wanted),
+                    limits,
+                )
+                .await;
             WithWarnings { value: TargetsSnapshot::united(replies.value), warnings: replies.warnings }
         }
         .boxed()
@@ -110,7 +121,8 @@ impl TargetSource for ClusterScrapers {
     fn scrape_pools(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<String>>> {
         let tenants = tenants.to_vec();
         async move {
-            let replies = self.query_all(|scraper, of| scraper.scrape_pools(&of), tenants).await;
+            let replies =
+                self.query_all(|scraper, of, _| scraper.scrape_pools(&of), tenants, ReplyLimits::default()).await;
             let mut names: Vec<String> = replies.value.into_iter().flat_map(|(_, names)| names).collect();
             names.sort_unstable();
             names.dedup();
@@ -131,11 +143,17 @@ impl TargetSource for ClusterScrapers {
         &self,
         tenants: &[TenantId],
         wanted: MetadataFilter,
+        limits: ReplyLimits,
     ) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
         let tenants = tenants.to_vec();
         async move {
-            let replies =
-                self.query_all(|scraper, (of, wanted)| scraper.metadata(&of, wanted), (tenants, wanted)).await;
+            let replies = self
+                .query_all(
+                    |scraper, (of, wanted), limits| scraper.metadata(&of, wanted, limits),
+                    (tenants, wanted),
+                    limits,
+                )
+                .await;
             WithWarnings {
                 value: replies.value.into_iter().flat_map(|(_, all)| all).collect(),
                 warnings: replies.warnings,

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use model::{DurationMs, ExemplarSeries, Labels, Matcher, Metadata, TenantId, TimeRange, TimestampMs};
 use relabel::Rule;
 use role_api::HeadCardinality;
-pub use role_api::{AlertmanagerUrls, RulerStatus};
+pub use role_api::{AlertmanagerUrls, ReplyLimits, RuleFilter, RulerStatus};
 use storage::SelectError;
 pub use target_status::{
     ActiveTarget, DroppedTarget, MetadataFilter, NextScrape, NextScrapeRequest, TargetFilter, TargetHealth,
@@ -33,7 +33,12 @@ impl<T> From<T> for WithWarnings<T> {
 /// ([`crate::ClusterScrapers`]). Each method returns only what concerns the jobs of `tenants`.
 pub trait TargetSource: Send + Sync + 'static {
     /// Targets. The result may include others than the wanted ones.
-    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>>;
+    fn targets(
+        &self,
+        tenants: &[TenantId],
+        wanted: TargetFilter,
+        limits: ReplyLimits,
+    ) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>>;
     /// Names of all `scrape_configs`, in any order.
     fn scrape_pools(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<String>>>;
     /// The `relabel_configs` of a pool; `None` if no scraper that responded knows the pool.
@@ -47,6 +52,7 @@ pub trait TargetSource: Send + Sync + 'static {
         &self,
         tenants: &[TenantId],
         wanted: MetadataFilter,
+        limits: ReplyLimits,
     ) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>>;
     /// Waits for the next scrape of a target, without a timeout. `None` if no scraper that responded has the target.
     fn next_scrape(
@@ -69,8 +75,14 @@ pub trait MetadataSource: Send + Sync + 'static {
 
 /// Provides the state of rules and alerts: of the process, or of a cluster ([`crate::ClusterRules`]).
 pub trait RuleSource: Send + Sync + 'static {
-    /// The state of the rules of each tenant, in the same order. Its groups are sorted by file and name.
-    fn status(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>>;
+    /// The state of the rules of each tenant, in the same order. Its groups are sorted by file and name. It can have more
+    /// than `wanted` selects.
+    fn status(
+        &self,
+        tenants: &[TenantId],
+        wanted: RuleFilter,
+        limits: ReplyLimits,
+    ) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>>;
 }
 
 /// Holds exemplars.

@@ -12,6 +12,8 @@ mod compare;
 mod episodes;
 #[path = "common/rules.rs"]
 mod evaluated_rules;
+#[path = "api/filtered_rules.rs"]
+mod filtered_rules;
 #[path = "api/global_view.rs"]
 mod global_view;
 #[path = "api/preview.rs"]

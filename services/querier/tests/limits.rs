@@ -175,10 +175,10 @@ async fn serve_process(evaluator: Evaluator, options: ApiOptions, process: Arc<F
     let sources = ApiSources {
         status: process.clone(),
         lifecycle: process.clone(),
-        targets: None,
-        metadata: Some(process),
+        targets: Some(process.clone()),
+        metadata: Some(process.clone()),
         exemplars: None,
-        rules: None,
+        rules: Some(process),
         process: Process::new(evaluator.memory().memory().clone()),
     };
     let api = Arc::new(Api::new(evaluator, sources, options));
@@ -418,6 +418,19 @@ async fn any_large_answer_counts_until_it_is_sent() {
     assert_eq!(error_of(address, "/api/v1/metadata").await.0, 503);
     drop(unread);
     until("the memory is released", || budget.used_bytes() == 0).await;
+}
+
+#[tokio::test]
+async fn targets_and_rules_that_exceed_the_memory_of_queries_are_an_error() {
+    let budget = Budget::new(MemoryPurpose::Queries, 4 << 20);
+    for (reply_bytes, status) in [(3 << 20, 200), (5 << 20, 422)] {
+        let evaluator = evaluator(Wide(1), Limits::default()).with_memory(budget.clone());
+        let process = Arc::new(FakeProcess { reply_bytes, ..FakeProcess::default() });
+        let address = serve_process(evaluator, ApiOptions::default(), process).await;
+        for route in ["targets", "targets/metadata", "rules", "alerts", "alertmanagers"] {
+            assert_eq!(error_of(address, &format!("/api/v1/{route}")).await.0, status, "{route}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -15,7 +15,9 @@ use futures::FutureExt;
 use futures::future::ready;
 use model::TenantId;
 use parking_lot::Mutex;
-use role_api::{EvaluatingNode, RpcError, RpcFuture, RulerStatus, RulesApiRequest, RulesApiResponse};
+use role_api::{
+    EvaluatingNode, ReplyLimits, RpcError, RpcFuture, RuleFilter, RulerStatus, RulesApiRequest, RulesApiResponse,
+};
 use rule_runner::Manager;
 use tokio::time::Instant;
 use tower::ServiceExt;
@@ -50,7 +52,8 @@ impl ForQueriers {
 }
 
 impl EvaluatingNode for ForQueriers {
-    fn status(&self, tenants: &[TenantId]) -> RpcFuture<Vec<RulerStatus>> {
+    /// The groups are shared with the rules that run, so they take no memory.
+    fn status(&self, tenants: &[TenantId], _: RuleFilter, _: ReplyLimits) -> RpcFuture<Vec<RulerStatus>> {
         let status = |tenant| self.rules.get().map(|rules| rules.status(tenant)).unwrap_or_default();
         ready(Ok(tenants.iter().map(status).collect())).boxed()
     }

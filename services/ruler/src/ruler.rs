@@ -44,7 +44,8 @@ impl Ruler {
     ) -> Result<Ruler, StartError> {
         let control_plane = ControlPlaneNode::start(config, services, process).await?;
         let for_queriers = Arc::new(ForQueriers::new(control_plane.status().clone()));
-        services.add_service(RulesService::server(own, for_queriers.clone()));
+        let replies = process.memory.budget(limits::MemoryPurpose::Queries);
+        services.add_service(RulesService::server(own, for_queriers.clone(), replies));
         Ok(Ruler { control_plane, for_queriers })
     }
 

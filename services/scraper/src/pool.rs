@@ -11,8 +11,10 @@ use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
 use proto::v1::JobTargets;
+use role_api::{ReplyLimits, RpcError};
 use target_status::{
-    ActiveTarget, JOB_EXAMPLES_MAX, JobStatus, RejectedTarget, ScrapeDetails, ScrapeErrorKind, TargetFilter,
+    ActiveTarget, DroppedTarget, JOB_EXAMPLES_MAX, JobStatus, RejectedTarget, ScrapeDetails, ScrapeErrorKind,
+    TargetFilter,
 };
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -514,25 +516,24 @@ impl ScrapePool {
         if is_mine { self.relabelled.dropped_count() } else { 0 }
     }
 
-    /// The lists that are not `wanted` are empty. `pool_count` pools share the space for dropped targets in the
-    /// response.
-    pub(crate) fn snapshot(&self, wanted: &TargetFilter, pool_count: usize) -> PoolSnapshot {
+    /// The job with the scraped targets that are `wanted`, and without dropped targets.
+    pub(crate) fn snapshot(&self, wanted: &TargetFilter, limits: &ReplyLimits) -> Result<PoolSnapshot, RpcError> {
         let name = &self.settings.config.job_name;
-        let mut snapshot = PoolSnapshot {
-            name: name.clone(),
-            dropped_count: self.dropped_count(),
-            job: self.status(),
-            ..Default::default()
-        };
+        let mut active = Vec::new();
         if wanted.active && wanted.takes_pool(name) {
-            snapshot.active = self.loops.values().map(|running| running.snapshot(name)).collect();
-            snapshot.active.sort_by(|a, b| a.scrape_url.cmp(&b.scrape_url).then_with(|| a.labels.cmp(&b.labels)));
+            for target in self.loops.values().filter_map(|running| running.snapshot(name, wanted)) {
+                limits.keep(target.bytes())?;
+                active.push(target);
+            }
+            active.sort_by(|a, b| a.scrape_url.cmp(&b.scrape_url).then_with(|| a.labels.cmp(&b.labels)));
         }
-        if wanted.dropped && wanted.takes_pool(name) && snapshot.dropped_count > 0 {
-            snapshot.dropped =
-                self.relabelled.dropped(&self.settings, self.shared.dropped_bytes_max / pool_count.max(1));
-        }
-        snapshot
+        let dropped_count = self.dropped_count();
+        Ok(PoolSnapshot { name: name.clone(), active, dropped_count, job: self.status(), ..Default::default() })
+    }
+
+    /// Relabels the dropped targets one at a time. `pool_count` pools share the space for them in a response.
+    pub(crate) fn dropped(&self, pool_count: usize) -> impl Iterator<Item = DroppedTarget> {
+        self.relabelled.dropped(&self.settings, self.shared.dropped_bytes_max / pool_count.max(1))
     }
 
     fn status(&self) -> JobStatus {
@@ -553,13 +554,20 @@ impl ScrapePool {
 }
 
 impl RunningTarget {
-    fn snapshot(&self, pool: &str) -> ActiveTarget {
+    fn snapshot(&self, pool: &str, wanted: &TargetFilter) -> Option<ActiveTarget> {
         let target = &self.scrape_loop.target;
         let status = self.scrape_loop.status.lock().clone();
+        if !wanted.takes_health(status.health) {
+            return None;
+        }
+        let discovered_labels = match wanted.without_discovered_labels {
+            true => Labels::empty(),
+            false => target::with_defaults(&self.discovered, &self.scrape_loop.rules.job.config).build(),
+        };
         let [scrape_interval, scrape_timeout] = target.time_texts.clone().map(String::from);
         let covering_for = self.scrape_loop.covered.lock().as_ref().map(|covered| covered.owner().to_string());
-        ActiveTarget {
-            discovered_labels: target::with_defaults(&self.discovered, &self.scrape_loop.rules.job.config).build(),
+        Some(ActiveTarget {
+            discovered_labels,
             labels: target.labels.clone(),
             scrape_pool: pool.to_owned(),
             scrape_url: target.url.clone(),
@@ -572,7 +580,7 @@ impl RunningTarget {
             scrape_timeout,
             scraper: None,
             details: ScrapeDetails { covering_for, ..status.details },
-        }
+        })
     }
 }
 

@@ -86,27 +86,35 @@ impl Relabelled {
     }
 
     /// The first dropped targets, up to `keep_dropped_targets` and until their labels reach `bytes_max`.
-    pub(crate) fn dropped(&self, settings: &JobSettings, bytes_max: usize) -> Vec<DroppedTarget> {
+    pub(crate) fn dropped(&self, settings: &JobSettings, bytes_max: usize) -> impl Iterator<Item = DroppedTarget> {
         let job = &settings.config;
         let mut kept = self.kept.iter().map(|kept| (kept.group_index, kept.target_index)).peekable();
-        let mut listed = Vec::new();
+        let all = self.groups.iter().enumerate().flat_map(|(group_index, group)| {
+            group.targets.iter().enumerate().map(move |(at, found)| ((group_index, at), group, found))
+        });
+        let mut dropped =
+            all.filter(move |(place, ..)| kept.next_if_eq(place).is_none()).filter_map(|(_, group, found)| {
+                let Ok(Relabeling::Dropped(dropped)) = target::find(found, group, job, &settings.relabel) else {
+                    return None;
+                };
+                let discovered_labels = target::with_defaults(&dropped.discovered, job).build();
+                Some(DroppedTarget {
+                    discovered_labels,
+                    scrape_pool: job.job_name.clone(),
+                    relabel_rule: Some(dropped.rule),
+                })
+            });
+        let mut count = 0;
         let mut bytes = 0;
-        for (group_index, group) in self.groups.iter().enumerate() {
-            for (target_index, found) in group.targets.iter().enumerate() {
-                if kept.next_if_eq(&(group_index, target_index)).is_none()
-                    && let Ok(Relabeling::Dropped(dropped)) = target::find(found, group, job, &settings.relabel)
-                {
-                    let discovered_labels = target::with_defaults(&dropped.discovered, job).build();
-                    bytes += discovered_labels.as_packed().len();
-                    let scrape_pool = job.job_name.clone();
-                    listed.push(DroppedTarget { discovered_labels, scrape_pool, relabel_rule: Some(dropped.rule) });
-                    if bytes >= bytes_max || listed.len() as u64 == job.limits.keep_dropped_targets {
-                        return listed;
-                    }
-                }
+        std::iter::from_fn(move || {
+            if count > 0 && (bytes >= bytes_max || count == job.limits.keep_dropped_targets) {
+                return None;
             }
-        }
-        listed
+            let target = dropped.next()?;
+            count += 1;
+            bytes += target.discovered_labels.as_packed().len();
+            Some(target)
+        })
     }
 
     fn relabel(&mut self, group_index: usize, filter: &mut MetaFilter<'_>, settings: &JobSettings) {
@@ -203,7 +211,7 @@ mod tests {
     fn dropped_targets_are_listed_up_to_a_size() {
         let settings = job(KEEP);
         let all = relabelled(&[pod("a", "db"), pod("b", "web"), pod("c", "db")], &settings);
-        assert_eq!([usize::MAX, 1].map(|bytes_max| all.dropped(&settings, bytes_max).len()), [2, 1]);
+        assert_eq!([usize::MAX, 1].map(|bytes_max| all.dropped(&settings, bytes_max).count()), [2, 1]);
         assert_eq!((all.dropped_count(), all.kept.len()), (2, 1));
     }
 }

@@ -12,7 +12,7 @@ use limits::MemoryPurpose;
 use model::{DurationMs, TenantId};
 use parking_lot::Mutex;
 use process::{Process, task};
-use target_status::{MetadataFilter, TargetFilter, TargetMetadata, TargetsSnapshot};
+use target_status::{TargetFilter, TargetMetadata};
 use tenants::{Tenants, TenantsFile};
 use tokio::sync::{OwnedMutexGuard, Semaphore, watch};
 use tokio::task::JoinHandle;
@@ -355,11 +355,6 @@ impl Scraper {
         }
     }
 
-    /// The targets of this scraper, for the HTTP API. This and the following methods see only the jobs of `tenants`.
-    pub fn targets(&self, tenants: &[TenantId], wanted: &TargetFilter) -> TargetsSnapshot {
-        self.pools.targets(tenants, wanted)
-    }
-
     /// The jobs by name, for heartbeats.
     pub fn job_targets(&self) -> Vec<proto::v1::JobTargets> {
         self.shared.coverage.jobs()
@@ -369,8 +364,9 @@ impl Scraper {
         &self.pools
     }
 
+    /// The targets of this scraper. This and the following methods see only the jobs of `tenants`.
     pub fn snapshot(&self, tenants: &[TenantId]) -> Vec<PoolSnapshot> {
-        self.pools.snapshot(tenants)
+        self.pools.snapshot(tenants, &TargetFilter::all(), &role_api::ReplyLimits::default()).expect("no limit")
     }
 
     pub fn scrape_pools(&self, tenants: &[TenantId]) -> Vec<String> {
@@ -382,8 +378,9 @@ impl Scraper {
         self.pools.relabel_rules(tenants, job)
     }
 
-    pub fn metadata(&self, tenants: &[TenantId], wanted: &MetadataFilter) -> Vec<TargetMetadata> {
-        self.pools.metadata(tenants, wanted)
+    /// The metadata of one family, or of all, for each target. Only one target at a time is in memory.
+    pub fn all_metadata(&self, tenants: &[TenantId], family: Option<&str>) -> impl Iterator<Item = TargetMetadata> {
+        self.pools.metadata_by_target(tenants, family, &[]).flatten()
     }
 
     /// The change for a job of the new configuration; `None` if the job has not changed.

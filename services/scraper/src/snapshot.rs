@@ -10,6 +10,8 @@ pub struct PoolSnapshot {
     pub active: Vec<ActiveTarget>,
     /// Targets that relabelling dropped, at most `keep_dropped_targets`.
     pub dropped: Vec<DroppedTarget>,
+    /// The number of dropped targets that match a request, but exceed its limit.
+    pub unlisted_matches: usize,
     /// The number of all dropped targets.
     pub dropped_count: usize,
     pub job: JobStatus,

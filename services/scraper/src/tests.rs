@@ -10,6 +10,7 @@ mod discovered;
 mod explained;
 mod hanging;
 mod histograms;
+mod listing;
 mod reloads;
 mod sharing;
 mod stored;

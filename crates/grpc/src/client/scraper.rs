@@ -7,14 +7,14 @@ use model::TenantId;
 use proto::Channel;
 use proto::v1::scraper_client::ScraperClient;
 use relabel::Rule;
-use role_api::{RpcError, RpcFuture, ScrapingNode};
+use role_api::{ReplyLimits, RpcError, RpcFuture, ScrapingNode};
 use target_status::{
     MetadataFilter, NextScrape, NextScrapeRequest, ReadError, ScraperRequest, TargetFilter, TargetMetadata,
     TargetsSnapshot, read, with_tenants,
 };
 
 use super::NodeLink;
-use crate::MESSAGE_BYTES_MAX;
+use crate::{MESSAGE_BYTES_MAX, wanted};
 
 /// Calls the service `Scraper` of one node.
 #[derive(Clone)]
@@ -30,59 +30,60 @@ impl RemoteScraper {
         &self,
         tenants: &[TenantId],
         send: ScraperRequest,
+        limits: ReplyLimits,
         read: fn(&str) -> Result<T, ReadError>,
     ) -> RpcFuture<T> {
         let link = self.0.clone();
         let query = with_tenants(&send.query(), tenants);
         Box::pin(async move {
-            let timeout = link.limits.stream_timeout;
-            let request = link.framed(&(send.path().to_owned(), query), timeout);
+            let timeout = link.time_within(&limits);
+            let request = link.framed_with(&(send.path().to_owned(), query), wanted::of_scraper(&send), timeout);
             let mut client = client(&link);
             let (_, reading) = link.clone().stream::<bool>(timeout, client.ask(request)).await?;
-            let pieces: Vec<Bytes> = reading.collect().await?;
-            let text =
-                String::from_utf8(pieces.concat()).map_err(|_| link.rpc_error(&"the answer is not valid UTF-8"))?;
-            read(&text).map_err(|error| RpcError(error.to_string()))
+            let decoded = limits.clone();
+            let decode = move |pieces: Vec<Bytes>, bytes| {
+                // The values take about as much memory as their JSON.
+                decoded.keep(bytes)?;
+                let text = String::from_utf8(pieces.concat());
+                drop(pieces);
+                let text = text.map_err(|_| link.rpc_error(&"the answer is not valid UTF-8"))?;
+                read(&text).map_err(|error| RpcError(error.to_string()))
+            };
+            reading.decode_within(&limits, decode).await
         })
     }
 }
 
 impl ScrapingNode for RemoteScraper {
-    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> RpcFuture<TargetsSnapshot> {
-        self.send_request(tenants, ScraperRequest::Targets(wanted), read::targets)
+    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter, limits: ReplyLimits) -> RpcFuture<TargetsSnapshot> {
+        self.send_request(tenants, ScraperRequest::Targets(wanted), limits, read::targets)
     }
 
     fn scrape_pools(&self, tenants: &[TenantId]) -> RpcFuture<Vec<String>> {
-        self.send_request(tenants, ScraperRequest::ScrapePools, read::scrape_pools)
+        self.send_request(tenants, ScraperRequest::ScrapePools, ReplyLimits::default(), read::scrape_pools)
     }
 
     fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> RpcFuture<Option<Vec<Rule>>> {
-        self.send_request(tenants, ScraperRequest::RelabelRules(scrape_pool), |text| match read::relabel_rules(text) {
-            Ok(rules) => Ok(Some(rules)),
-            // The scraper has no such pool.
-            Err(ReadError::Rejected(_)) => Ok(None),
-            Err(error) => Err(error),
-        })
-    }
-
-    fn metadata(&self, tenants: &[TenantId], wanted: MetadataFilter) -> RpcFuture<Vec<TargetMetadata>> {
-        let of_0_9 = MetadataFilter { family: wanted.family.clone(), ..MetadataFilter::default() };
-        let unfiltered = self.send_request(tenants, ScraperRequest::Metadata(of_0_9), read::metadata);
-        let filtered =
-            self.send_request(tenants, ScraperRequest::Metadata(wanted), |text| match read::metadata(text) {
-                // A scraper of 0.9 rejects the other parameters.
+        self.send_request(tenants, ScraperRequest::RelabelRules(scrape_pool), ReplyLimits::default(), |text| {
+            match read::relabel_rules(text) {
+                Ok(rules) => Ok(Some(rules)),
+                // The scraper has no such pool.
                 Err(ReadError::Rejected(_)) => Ok(None),
-                read => read.map(Some),
-            });
-        Box::pin(async move {
-            match filtered.await? {
-                Some(found) => Ok(found),
-                None => unfiltered.await,
+                Err(error) => Err(error),
             }
         })
     }
 
+    fn metadata(
+        &self,
+        tenants: &[TenantId],
+        wanted: MetadataFilter,
+        limits: ReplyLimits,
+    ) -> RpcFuture<Vec<TargetMetadata>> {
+        self.send_request(tenants, ScraperRequest::Metadata(wanted), limits, read::metadata)
+    }
+
     fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
-        self.send_request(tenants, ScraperRequest::NextScrape(request), read::next_scrape)
+        self.send_request(tenants, ScraperRequest::NextScrape(request), ReplyLimits::default(), read::next_scrape)
     }
 }

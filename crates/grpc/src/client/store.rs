@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::{TenantId, TimeRange, TimestampMs};
 use proto::Channel;
 use proto::v1::store_client::StoreClient;
-use proto::v1::{ManifestsRequest, TenantManifest};
+use proto::v1::{ManifestsRequest, RequestFields, TenantManifest};
 use replication::manifest::BlockName;
 use role_api::{
     BlockOutline, LabelRequest, ManifestReply, RpcFuture, Store, StoreLabels, StoreSeries, TenantBlockIndex,
@@ -43,7 +43,9 @@ impl Store for RemoteStore {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
-            let request = link.framed(&(blocks, label_request), timeout);
+            let label_limit = label_request.query.limit.map(|limit| limit as u64);
+            let fields = RequestFields { label_limit, ..RequestFields::default() };
+            let request = link.framed_with(&(blocks, label_request), fields, timeout);
             let mut client = client(&link);
             let (served, reading) = link.stream::<Vec<BlockName>>(timeout, client.labels(request)).await?;
             Ok(StoreLabels { served, values: reading.collect().await? })

@@ -245,7 +245,7 @@ impl Ingester for IngesterService {
             Some(id_bytes) => batch.to_message(id_bytes, &mut defined),
             None => batch.bytes().clone(),
         });
-        Ok(call.stream(messages(&batch_count, encoded.collect())))
+        Ok(call.stream(messages(&batch_count, Vec::from_iter(encoded))))
     }
 
     async fn select(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
@@ -343,7 +343,7 @@ impl Ingester for IngesterService {
     async fn metadata(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, tenant) = self.gate.admit::<TenantId>(request)?;
         let metadata = call.wait(self.member.metadata(tenant)).await?;
-        Ok(call.stream(messages(&true, metadata.into_iter().collect())))
+        Ok(call.stream(messages(&true, metadata)))
     }
 
     async fn limits(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
@@ -366,7 +366,7 @@ impl Ingester for IngesterService {
             let parts = values.chunks(VALUES_PER_ITEM).map(|part| (name.clone(), part.to_vec()));
             parts.collect::<Vec<_>>()
         };
-        let labels = found.labels.into_iter().flat_map(parts).collect();
+        let labels = found.labels.into_iter().flat_map(parts).collect::<Vec<_>>();
         Ok(call.stream(messages(&((found.series_count, found.chunk_count), found.bounds), labels)))
     }
 }

@@ -53,7 +53,8 @@ impl StoreRpc for StoreService {
     }
 
     async fn labels(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (blocks, request)) = self.gate.admit_matchers::<(Vec<BlockName>, LabelRequest)>(request).await?;
+        let (call, (blocks, mut request)) = self.gate.admit_matchers::<(Vec<BlockName>, LabelRequest)>(request).await?;
+        request.query.limit = call.request_fields.label_limit.and_then(|limit| limit.try_into().ok());
         let labels = call.wait(self.store.labels(blocks, request)).await?;
         Ok(call.stream(messages(&labels.served, labels.values)))
     }

@@ -188,8 +188,12 @@ async fn remote_stores_and_scrapers_answer_like_local_ones() {
     let came: Vec<_> = selected.series.map(Result::unwrap).collect().await;
     assert_eq!(comparable(&came.concat()), comparable(&series(1, &[&[100], &[200]])));
     let near: &dyn Store = &*fake;
-    let labels = store.labels(blocks.clone(), label_request()).await;
-    assert_eq!(labels, near.labels(blocks, label_request()).await);
+    let mut limited = label_request();
+    limited.query.limit = Some(3);
+    let labels = store.labels(blocks.clone(), limited.clone()).await;
+    let received = fake.requests.lock().last().cloned();
+    assert_eq!(labels, near.labels(blocks, limited).await);
+    assert_eq!(received, fake.requests.lock().last().cloned());
     let tenant = select_request().tenant;
     assert_eq!(store.manifest(tenant.clone(), "m".into()).await, near.manifest(tenant.clone(), "m".into()).await);
     let one = ("m".to_owned(), near.manifest(tenant.clone(), "m".into()).await.unwrap());
@@ -207,8 +211,15 @@ async fn remote_stores_and_scrapers_answer_like_local_ones() {
     let scrapers = found.scrapers();
     let [(_, scraper)] = &scrapers[..] else { panic!("one scraper") };
     let tenants = &[model::TenantId::new("t").unwrap()];
-    let wanted = TargetFilter { scrape_pool: "a b".into(), active: true, dropped: false };
-    assert_eq!(scraper.targets(tenants, wanted.clone()).await.unwrap(), fake.targets);
+    let dropped_selection =
+        target_status::DroppedSelection { search: "s".into(), terms: "[]".into(), limit: Some(0), by_labels: true };
+    let wanted = TargetFilter {
+        health: "up".into(),
+        without_discovered_labels: true,
+        dropped_selection,
+        ..TargetFilter::new("a b".into(), "active")
+    };
+    assert_eq!(scraper.targets(tenants, wanted.clone(), Default::default()).await.unwrap(), fake.targets);
     assert_eq!(*fake.requests.lock().last().unwrap(), format!("targets {wanted:?}"));
     assert_eq!(scraper.scrape_pools(tenants).await.unwrap(), ["a", "b"]);
     assert_eq!(fake.requests.lock().last().unwrap(), "scrape pools of t");
@@ -216,7 +227,10 @@ async fn remote_stores_and_scrapers_answer_like_local_ones() {
     assert!(scraper.relabel_rules(tenants, "c".into()).await.unwrap().is_none());
     let near: &dyn ScrapingNode = &*fake;
     let wanted = target_status::MetadataFilter { family: None, match_target: Some("{a='b'}".into()), limit: Some(3) };
-    assert_eq!(near.metadata(tenants, wanted.clone()).await, scraper.metadata(tenants, wanted.clone()).await);
+    assert_eq!(
+        near.metadata(tenants, wanted.clone(), Default::default()).await,
+        scraper.metadata(tenants, wanted.clone(), Default::default()).await
+    );
     assert_eq!(*fake.requests.lock().last().unwrap(), format!("metadata of targets {wanted:?}"));
     let request = target_status::NextScrapeRequest { labels: [("a".into(), "b".into())].into(), ..Default::default() };
     assert_eq!(scraper.next_scrape(tenants, request.clone()).await.unwrap().unwrap().labels, request.labels);

@@ -65,7 +65,7 @@ fn seeds() -> Vec<Bytes> {
     let batches = vec![batch(1, 20).bytes().clone(), batch(2, 3).bytes().clone()];
     seeds.extend(all_of(messages(&held(), batches)));
     seeds.extend(all_of(messages(&true, vec![exemplars(4)])));
-    seeds.extend(all_of(messages(&true, metadata().into_iter().collect())));
+    seeds.extend(all_of(messages(&true, metadata())));
     seeds.extend(all_of(messages(&true, entries)));
     let given = futures::stream::iter([Ok(series(1, &[&[10, 20], &[], &[30]]))]).boxed();
     seeds.extend(all_of(series_messages(&held(), given, WantedLabels::All)));

@@ -183,7 +183,7 @@ pub(super) fn held() -> ReadReply {
 
 type Batches = Vec<Result<SeriesBatch, SelectError>>;
 
-/// A fake member, store and scraper. It records requests and returns the configured responses.
+/// A fake member, store, scraper and ruler. It records requests and returns the configured responses.
 #[derive(Default)]
 pub(super) struct Fake {
     /// The recorded requests.
@@ -205,6 +205,9 @@ pub(super) struct Fake {
     pub(super) values: Vec<String>,
     pub(super) exemplars: Vec<ExemplarSeries>,
     pub(super) targets: TargetsSnapshot,
+    pub(super) rules: role_api::RulerStatus,
+    /// For replies about targets and rules.
+    pub(super) budget: limits::Budget,
 }
 
 /// Counts a response in progress until it is dropped.
@@ -443,7 +446,7 @@ impl Store for Fake {
 }
 
 impl ScrapingNode for Fake {
-    fn targets(&self, _: &[TenantId], wanted: TargetFilter) -> RpcFuture<TargetsSnapshot> {
+    fn targets(&self, _: &[TenantId], wanted: TargetFilter, _: role_api::ReplyLimits) -> RpcFuture<TargetsSnapshot> {
         self.respond(format!("targets {wanted:?}"), self.targets.clone())
     }
 
@@ -456,7 +459,12 @@ impl ScrapingNode for Fake {
         self.respond(format!("relabel rules {scrape_pool}"), rules)
     }
 
-    fn metadata(&self, _: &[TenantId], wanted: target_status::MetadataFilter) -> RpcFuture<Vec<TargetMetadata>> {
+    fn metadata(
+        &self,
+        _: &[TenantId],
+        wanted: target_status::MetadataFilter,
+        _: role_api::ReplyLimits,
+    ) -> RpcFuture<Vec<TargetMetadata>> {
         let all =
             metadata().into_iter().map(|(family, metadata)| TargetMetadata { target: labels("m"), family, metadata });
         self.respond(format!("metadata of targets {wanted:?}"), all.collect())
@@ -464,6 +472,27 @@ impl ScrapingNode for Fake {
 
     fn next_scrape(&self, _: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
         self.respond("next scrape".to_owned(), Some(NextScrape { labels: request.labels, ..NextScrape::default() }))
+    }
+}
+
+impl role_api::EvaluatingNode for Fake {
+    fn status(
+        &self,
+        _: &[TenantId],
+        wanted: role_api::RuleFilter,
+        limits: role_api::ReplyLimits,
+    ) -> RpcFuture<Vec<role_api::RulerStatus>> {
+        let is_soon = |deadline| deadline <= tokio::time::Instant::now() + TIMEOUT;
+        let request = format!("rules {wanted:?}, soon: {}", limits.deadline().is_some_and(is_soon));
+        self.respond(request, vec![self.rules.clone()])
+    }
+
+    fn announce(&self, _: String) -> RpcFuture<bool> {
+        self.respond("announce".to_owned(), false)
+    }
+
+    fn configure(&self, _: &TenantId, _: role_api::RulesApiRequest) -> RpcFuture<Option<role_api::RulesApiResponse>> {
+        self.respond("configure".to_owned(), None)
     }
 }
 
@@ -492,7 +521,8 @@ impl TestNode {
         let rejected = RejectedBatches::default();
         routes.add_service(IngesterService::server(own.clone(), fake.clone(), map, rejected.clone()));
         routes.add_service(StoreService::server(own.clone(), fake.clone()));
-        routes.add_service(ScraperService::server(own, fake.clone()));
+        routes.add_service(crate::RulesService::server(own.clone(), fake.clone(), fake.budget.clone()));
+        routes.add_service(ScraperService::server(own, fake.clone(), fake.budget.clone()));
         let calls = Arc::<Mutex<Vec<String>>>::default();
         let record = {
             let calls = calls.clone();

@@ -94,7 +94,8 @@ pub(super) async fn add(node: &mut RunningNode, flags: &ScraperFlags) -> anyhow:
 }
 
 fn share_targets(node: &mut RunningNode, member: &ClusterLink, scraper: Arc<Scraper>) {
-    node.parts.services.add_service(ScraperService::server(member.own.clone(), scraper.clone()));
+    let replies = node.process.memory.budget(limits::MemoryPurpose::Queries);
+    node.parts.services.add_service(ScraperService::server(member.own.clone(), scraper.clone(), replies));
     member.connections.set_own(&member.own.replica, |own| own.scraper = Some(scraper.clone()));
     let reported = scraper.clone();
     node.parts.status.push(Box::new(move |status| {

@@ -132,7 +132,11 @@ impl RuleFilter {
         let (Some(source), tenants @ [_]) = (&api.sources.rules, form.caller.tenants()) else {
             return Ok((RuleFilter { own, narrower: Vec::new() }, Vec::new()));
         };
-        let status = source.status(tenants).await;
+        let wanted =
+            role_api::RuleFilter { rule_names: vec![name.to_owned()], ..role_api::RuleFilter::alerting_rules() };
+        let limits = api.reply_limits(&form.caller);
+        let status = source.status(tenants, wanted, limits.clone()).await;
+        let _memory = limits.into_memory()?;
         let rules = status.value.iter().flat_map(|status| &status.groups).flat_map(|group| &group.rules);
         let others =
             rules.filter(|rule| rule.alerting.is_some() && rule.name == name).map(|rule| constants(&rule.labels));

@@ -91,7 +91,8 @@ async fn why_empty(
 
 /// The names of the caller's alerting rules. `None` unless all rulers respond.
 async fn alert_names(api: &Api, form: &Form, deadline: Instant) -> Option<Vec<String>> {
-    let status = api.sources.rules.as_ref()?.status(form.caller.tenants());
+    let wanted = role_api::RuleFilter::alerting_rules();
+    let status = api.sources.rules.as_ref()?.status(form.caller.tenants(), wanted, api.reply_limits(&form.caller));
     let status = tokio::time::timeout_at(deadline, status).await.ok().filter(|status| status.warnings.is_empty())?;
     let rules = status.value.iter().flat_map(|status| &status.groups).flat_map(|group| &group.rules);
     let names = BTreeSet::from_iter(rules.filter(|rule| rule.alerting.is_some()).map(|rule| &rule.name));

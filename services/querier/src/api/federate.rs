@@ -23,6 +23,7 @@ use model::{
 };
 use process::clock;
 use promql_engine::{QueryError, Reservation};
+use role_api::{ReadScope, ReadScopeKind};
 use storage::{Chunk, ChunkEncoding, Missing, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 
 use super::error::{ApiError, ErrorType};
@@ -101,6 +102,7 @@ async fn federate(api: &Api, request: &Parts) -> Response {
     let encoding = ContentEncoding::from_headers(&request.headers);
     let response = async {
         let response = respond(api, &form, selectors(api, &form).await?, accept, encoding);
+        let response = ReadScope::run(ReadScopeKind::OfRequest, response);
         let late = |_| ApiError::new(ErrorType::Timeout, "federation timed out");
         tokio::time::timeout(api.options.query_timeout, response).await.map_err(late)?
     };

@@ -53,10 +53,20 @@ pub(crate) async fn estimated(
     warnings: Vec<String>,
     put: impl FnOnce(&mut Vec<u8>) + Send + 'static,
 ) -> ApiResult {
+    estimated_in(api, api.reservation(caller), bytes, warnings, put).await
+}
+
+/// Like [`estimated`], for a request that already has `memory`.
+pub(crate) async fn estimated_in(
+    api: &Api,
+    memory: Reservation,
+    bytes: usize,
+    warnings: Vec<String>,
+    put: impl FnOnce(&mut Vec<u8>) + Send + 'static,
+) -> ApiResult {
     if bytes <= SMALL_BYTES_MAX {
         return Ok(ApiResponse::with_warnings(warnings, put));
     }
-    let memory = api.reservation(caller);
     memory.grow_to(bytes as u64)?;
     let write = move || -> ApiResult {
         let json = enveloped(&warnings, |out| {

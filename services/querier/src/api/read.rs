@@ -16,6 +16,7 @@ use read_protocol::RawSeries;
 use read_protocol::remote_read::{
     self, CHUNKS_TYPE, REQUEST_BYTES_MAX, RemoteReadQuery, ResponseType, SAMPLES_TYPE, STORED_HEADER, WARNING_HEADER,
 };
+use role_api::{ReadScope, ReadScopeKind};
 use storage::{Chunk, ChunkEncoding, Shard, WantedSamples};
 use tenant_access::Caller;
 use tokio::time::Instant;
@@ -92,7 +93,8 @@ async fn respond(api: &Api, request: Request) -> Response {
     }
     let responded = match queries {
         Ok(queries) => {
-            api.in_turn(&api.remote_reads, caller, respond_to_queries(api, caller, view, queries, response_type)).await
+            let response = respond_to_queries(api, caller, view, queries, response_type);
+            api.in_turn(&api.remote_reads, caller, ReadScope::run(ReadScopeKind::OfRequest, response)).await
         }
         Err(error) => Err(ApiError::internal(error)),
     };

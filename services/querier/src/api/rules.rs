@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use json::{NO_DATE, put_date, put_int, put_labels, put_list, put_number, put_text, put_tree};
-use model::Matcher;
 use promql::numbers::format_e;
+use promql_engine::Reservation;
+use role_api::{RuleFilter, RuleGroupKey};
 use rules::{Alert, AlertingStatus, EmptySelector, EvaluationTiming, GroupStatus, RuleHealth, RuleStatus};
 use sha2::{Digest, Sha256};
 
@@ -20,36 +21,46 @@ use crate::{AlertmanagerUrls, RulerStatus, WithWarnings};
 const RULE_BYTES: usize = 400;
 const ALERT_BYTES: usize = 200;
 
-/// A group, and the name of its tenant if the request reads several.
-type TenantGroup = (Option<String>, Arc<GroupStatus>);
-
-/// The state of the rules of each of the caller's tenants.
-async fn status(api: &Api, form: &Form) -> Result<WithWarnings<Vec<RulerStatus>>, ApiError> {
-    let source = api.sources.rules.as_ref().ok_or_else(|| ApiError::missing("rules"))?;
-    Ok(source.status(form.caller.tenants()).await)
+#[derive(Clone)]
+struct TenantGroup {
+    /// Position among the caller's tenants.
+    tenant_index: usize,
+    /// The name of the tenant, if the request reads several.
+    tenant: Option<String>,
+    group: Arc<GroupStatus>,
 }
 
-/// The caller's groups, sorted by tenant, file and name.
-async fn groups(api: &Api, form: &Form) -> Result<WithWarnings<Vec<TenantGroup>>, ApiError> {
-    let WithWarnings { value, warnings } = status(api, form).await?;
+/// The state of the rules of each of the caller's tenants, and its memory.
+async fn status(
+    api: &Api,
+    form: &Form,
+    wanted: RuleFilter,
+) -> Result<(WithWarnings<Vec<RulerStatus>>, Reservation), ApiError> {
+    let source = api.sources.rules.as_ref().ok_or_else(|| ApiError::missing("rules"))?;
+    let limits = api.reply_limits(&form.caller);
+    let status = source.status(form.caller.tenants(), wanted, limits.clone()).await;
+    Ok((status, limits.into_memory()?))
+}
+
+/// The caller's groups, sorted by tenant, file and name, and their memory.
+async fn groups(
+    api: &Api,
+    form: &Form,
+    wanted: RuleFilter,
+) -> Result<(WithWarnings<Vec<TenantGroup>>, Reservation), ApiError> {
+    let (WithWarnings { value, warnings }, memory) = status(api, form, wanted).await?;
     let tenants = form.caller.tenants();
     let file = api.evaluator.tenants().current();
-    let groups = tenants.iter().zip(value).flat_map(|(tenant, status)| {
-        let name = form.caller.is_cross_tenant().then(|| file.name(tenant).to_owned());
-        status.groups.into_iter().map(move |group| (name.clone(), group))
+    let groups = tenants.iter().zip(value).enumerate().flat_map(|(tenant_index, (tenant, status))| {
+        let tenant = form.caller.is_cross_tenant().then(|| file.name(tenant).to_owned());
+        status.groups.into_iter().map(move |group| TenantGroup { tenant_index, tenant: tenant.clone(), group })
     });
-    Ok(WithWarnings { value: groups.collect(), warnings })
+    Ok((WithWarnings { value: groups.collect(), warnings }, memory))
 }
 
 /// The filter of a request for rules.
 struct Filter {
-    rule_names: Vec<String>,
-    group_names: Vec<String>,
-    files: Vec<String>,
-    matchers: Vec<Vec<Matcher>>,
-    alerting: bool,
-    recording: bool,
-    with_alerts: bool,
+    rules: RuleFilter,
     /// Maximum number of groups in a response.
     group_limit: Option<usize>,
     /// Identifies the first group of the response.
@@ -73,31 +84,31 @@ impl Filter {
             let problem = "group_limit needs to be present in order to paginate over the groups";
             return Err(ApiError::parameter("group_next_token", problem));
         }
-        Ok(Filter {
+        let rules = RuleFilter {
             rule_names: all("rule_name[]"),
             group_names: all("rule_group[]"),
             files: all("file[]"),
             matchers,
-            alerting: kind != "record",
-            recording: kind != "alert",
-            with_alerts: !without_alerts,
-            group_limit,
-            token,
-        })
+            without_alerting: kind == "record",
+            without_recording: kind == "alert",
+            without_inactive: false,
+            without_alerts,
+            first_group: None,
+            // The token names the group after the last one.
+            group_limit: group_limit.map(|limit| limit + 1),
+        };
+        Ok(Filter { rules, group_limit, token })
     }
 
-    fn matches_group(&self, group: &GroupStatus) -> bool {
-        let is_in = |list: &[String], name: &String| list.is_empty() || list.contains(name);
-        is_in(&self.group_names, &group.name) && is_in(&self.files, &group.file)
-    }
-
-    fn matches_rule(&self, rule: &RuleStatus) -> bool {
-        let is_of_kind = if rule.alerting.is_some() { self.alerting } else { self.recording };
-        let value = |name: &str| rule.labels.get(name).map_or("", String::as_str);
-        let matches = |set: &Vec<Matcher>| set.iter().all(|matcher| matcher.matches(value(matcher.name())));
-        is_of_kind
-            && (self.rule_names.is_empty() || self.rule_names.contains(&rule.name))
-            && (self.matchers.is_empty() || self.matchers.iter().any(matches))
+    /// The position of the first group of the response.
+    fn start(&self, groups: &[TenantGroup]) -> Result<usize, ApiError> {
+        match self.token.as_str() {
+            "" => Ok(0),
+            token => groups.iter().position(|group| token_of(group) == token).ok_or_else(|| {
+                let problem = format!("invalid group_next_token '{token}'. were rule groups changed?");
+                ApiError::parameter("group_next_token", problem)
+            }),
+        }
     }
 }
 
@@ -138,29 +149,31 @@ fn group_limit(text: &str) -> Result<Option<usize>, ApiError> {
 }
 
 /// The `group_next_token` that identifies a group.
-fn token_of((tenant, group): &TenantGroup) -> String {
+fn token_of(TenantGroup { tenant, group, .. }: &TenantGroup) -> String {
     let tenant = tenant.as_ref().map(|tenant| format!("{tenant};")).unwrap_or_default();
     let hash = Sha256::digest(format!("{tenant}{};{}", group.file, group.name));
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 pub(crate) async fn rules(api: &Api, form: &Form) -> ApiResult {
-    let filter = Filter::from_form(api, form).await?;
-    let WithWarnings { value: groups, warnings } = groups(api, form).await?;
-    let first = match filter.token.as_str() {
-        "" => 0,
-        token => groups.iter().position(|group| token_of(group) == token).ok_or_else(|| {
-            let problem = format!("invalid group_next_token '{token}'. were rule groups changed?");
-            ApiError::parameter("group_next_token", problem)
-        })?,
-    };
+    let mut filter = Filter::from_form(api, form).await?;
+    if !filter.token.is_empty() {
+        // A token is a hash, so only the ruler of its group could tell where the page starts.
+        let (WithWarnings { value: names, .. }, _memory) = groups(api, form, RuleFilter::none()).await?;
+        let TenantGroup { tenant_index, group, .. } = &names[filter.start(&names)?];
+        filter.rules.first_group =
+            Some(RuleGroupKey { tenant: *tenant_index, file: group.file.clone(), name: group.name.clone() });
+    }
+    let (WithWarnings { value: groups, warnings }, memory) = groups(api, form, filter.rules.clone()).await?;
+    let first = filter.start(&groups)?;
+    let with_alerts = !filter.rules.without_alerts;
     // Each group with the positions of its rules.
     let mut shown: Vec<(TenantGroup, Vec<usize>)> = Vec::new();
     let mut bytes = 0;
     let mut next = None;
-    for group in groups[first..].iter().filter(|(_, group)| filter.matches_group(group)) {
-        let all = &group.1.rules;
-        let rules = Vec::from_iter((0..all.len()).filter(|at| filter.matches_rule(&all[*at])));
+    for group in groups[first..].iter().filter(|of| filter.rules.matches_group(&of.group)) {
+        let all = &group.group.rules;
+        let rules = Vec::from_iter((0..all.len()).filter(|at| filter.rules.matches_rule(&all[*at])));
         if rules.is_empty() {
             continue;
         }
@@ -168,11 +181,10 @@ pub(crate) async fn rules(api: &Api, form: &Form) -> ApiResult {
             next = Some(token_of(group));
             break;
         }
-        bytes += rules.iter().map(|at| rule_bytes(&all[*at], filter.with_alerts)).sum::<usize>();
-        bytes += group.1.source_tenants.iter().map(|name| name.as_str().len() + "\"\",".len()).sum::<usize>();
+        bytes += rules.iter().map(|at| rule_bytes(&all[*at], with_alerts)).sum::<usize>();
+        bytes += group.group.source_tenants.iter().map(|name| name.as_str().len() + "\"\",".len()).sum::<usize>();
         shown.push((group.clone(), rules));
     }
-    let with_alerts = filter.with_alerts;
     let put = move |out: &mut Vec<u8>| {
         out.extend_from_slice(b"{\"groups\":");
         put_list(out, b"[]", &shown, |out, (group, rules)| put_group(out, group, rules, with_alerts));
@@ -181,22 +193,23 @@ pub(crate) async fn rules(api: &Api, form: &Form) -> ApiResult {
         }
         out.push(b'}');
     };
-    held::estimated(api, &form.caller, bytes, warnings, put).await
+    held::estimated_in(api, memory, bytes, warnings, put).await
 }
 
 pub(crate) async fn alerts(api: &Api, form: &Form) -> ApiResult {
-    let WithWarnings { value: groups, warnings } = groups(api, form).await?;
+    let wanted = RuleFilter { without_recording: true, without_inactive: true, ..RuleFilter::default() };
+    let (WithWarnings { value: groups, warnings }, memory) = groups(api, form, wanted).await?;
     let bytes = alerts_of(&groups).map(|(_, alert)| alert_bytes(alert)).sum();
     let put = move |out: &mut Vec<u8>| {
         out.extend_from_slice(b"{\"alerts\":");
         put_list(out, b"[]", alerts_of(&groups), |out, (tenant, alert)| put_alert(out, tenant, alert));
         out.push(b'}');
     };
-    held::estimated(api, &form.caller, bytes, warnings, put).await
+    held::estimated_in(api, memory, bytes, warnings, put).await
 }
 
 fn alerts_of(groups: &[TenantGroup]) -> impl Iterator<Item = (Option<&str>, &Alert)> {
-    groups.iter().flat_map(|(tenant, group)| {
+    groups.iter().flat_map(|TenantGroup { tenant, group, .. }| {
         let alerts = group.rules.iter().filter_map(|rule| rule.alerting.as_ref()).flat_map(|rule| &rule.alerts);
         alerts.map(move |alert| (tenant.as_deref(), alert))
     })
@@ -225,7 +238,7 @@ pub(super) fn map_bytes(map: &BTreeMap<String, String>) -> usize {
 }
 
 pub(crate) async fn alertmanagers(api: &Api, form: &Form) -> ApiResult {
-    let WithWarnings { value, warnings } = status(api, form).await?;
+    let (WithWarnings { value, warnings }, _memory) = status(api, form, RuleFilter::none()).await?;
     let mut active = Vec::new();
     let mut dropped = Vec::new();
     for RulerStatus { alertmanagers, .. } in value {
@@ -250,7 +263,7 @@ pub(crate) async fn alertmanagers(api: &Api, form: &Form) -> ApiResult {
     }))
 }
 
-fn put_group(out: &mut Vec<u8>, (tenant, group): &TenantGroup, rules: &[usize], with_alerts: bool) {
+fn put_group(out: &mut Vec<u8>, TenantGroup { tenant, group, .. }: &TenantGroup, rules: &[usize], with_alerts: bool) {
     out.extend_from_slice(b"{\"name\":");
     put_text(out, &group.name);
     put_member(out, "file", &group.file);

@@ -8,10 +8,9 @@ use json::{NO_DATE, put_date, put_labels, put_list, put_number, put_text, put_te
 use model::{Labels, LabelsBuilder, Metadata};
 use relabel::{Rule, Verdict};
 use serde_json::{Value, json};
-use target_status::ScrapeDetails;
+use target_status::{DroppedSelection, ScrapeDetails};
 
 use super::Api;
-use super::dropped_filter::{DroppedFilter, searchable_text};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::response::{ApiResponse, ApiResult};
@@ -56,33 +55,42 @@ pub(crate) async fn scrape_pools(api: &Api, form: &Form) -> ApiResult {
 /// `details=true`, `health` and the parameters of [`DroppedPage`] are additions as well.
 pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
     let page = DroppedPage::from_form(form)?;
-    let wanted = TargetFilter::new(text(form.url_get("scrapePool")), &text(form.url_get("state")));
-    let WithWarnings { value: mut snapshot, warnings } =
-        source(api)?.targets(form.caller.tenants(), wanted.clone()).await;
-    snapshot.active.retain(|t| wanted.active && wanted.takes_pool(&t.scrape_pool));
-    let health = form.url_get("health");
-    snapshot.active.retain(|t| health.is_empty() || t.health.as_str().as_bytes() == health);
+    let mut wanted = TargetFilter::new(text(form.url_get("scrapePool")), &text(form.url_get("state")));
+    let with_discovered = form.url_get("discoveredLabels") != b"false";
+    let with_counts = wanted.dropped || !with_discovered;
+    let with_details = wants_details(form);
     // A tenant's job may discover the pods of all teams, and drop those of others.
-    snapshot.dropped.retain(|t| form.caller.is_operator() && wanted.dropped && wanted.takes_pool(&t.scrape_pool));
+    wanted.dropped &= form.caller.is_operator();
+    wanted.health = text(form.url_get("health"));
+    wanted.without_discovered_labels = !with_discovered;
+    wanted.dropped_selection = page.as_ref().map(|page| page.selection.clone()).unwrap_or_default();
+    let limits = api.reply_limits(&form.caller);
+    let WithWarnings { value: mut snapshot, warnings } =
+        source(api)?.targets(form.caller.tenants(), wanted.clone(), limits.clone()).await;
+    let memory = limits.into_memory()?;
+    snapshot.active.retain(|t| wanted.active && wanted.takes_pool(&t.scrape_pool) && wanted.takes_health(t.health));
+    snapshot.dropped.retain(|t| wanted.dropped && wanted.takes_pool(&t.scrape_pool));
     // The sort is stable, so the order within a pool does not change.
     snapshot.active.sort_by(|a, b| a.scrape_pool.cmp(&b.scrape_pool));
     snapshot.dropped.sort_by(|a, b| a.scrape_pool.cmp(&b.scrape_pool));
-    let with_discovered = form.url_get("discoveredLabels") != b"false";
     hide_details(api, &mut snapshot, form);
     let mut match_count = None;
     if let Some(page) = page {
         let all = std::mem::take(&mut snapshot.dropped);
         let (shown, count) = api.compute(move || page.select(all)).await??;
         snapshot.dropped = shown;
-        match_count = Some(count);
+        match_count = Some(count.saturating_add(snapshot.unlisted_matches));
     }
-    Ok(ApiResponse::with_warnings(warnings, |out| {
+    let bytes =
+        snapshot.active.iter().map(ActiveTarget::bytes).chain(snapshot.dropped.iter().map(DroppedTarget::bytes));
+    let bytes = bytes.sum();
+    let put = move |out: &mut Vec<u8>| {
         out.extend_from_slice(b"{\"activeTargets\":");
         put_list(out, b"[]", &snapshot.active, |out, target| put_active(out, target, with_discovered));
         out.extend_from_slice(b",\"droppedTargets\":");
         put_list(out, b"[]", &snapshot.dropped, |out, target| put_dropped(out, target, with_discovered));
         out.extend_from_slice(b",\"droppedTargetCounts\":");
-        if wanted.dropped || !with_discovered {
+        if with_counts {
             put_list(out, b"{}", &snapshot.dropped_counts, |out, (pool, count)| {
                 put_text(out, pool);
                 out.push(b':');
@@ -95,12 +103,13 @@ pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
             out.extend_from_slice(b",\"droppedMatches\":");
             put_uint(out, count as u64);
         }
-        if wants_details(form) {
+        if with_details {
             out.extend_from_slice(b",\"jobs\":");
             put_tree(out, &json!(snapshot.jobs));
         }
         out.push(b'}');
-    }))
+    };
+    held::estimated_in(api, memory, bytes, warnings, put).await
 }
 
 /// Removes what the caller has not requested, or may not see.
@@ -129,11 +138,8 @@ fn wants_details(form: &Form) -> bool {
 /// A part of the dropped targets.
 struct DroppedPage {
     offset: usize,
-    limit: usize,
-    /// In lower case. A target must have each word in its pool or labels, but none that follows a minus.
-    search: String,
-    /// The JSON of a [`DroppedFilter`].
-    filter: Vec<u8>,
+    /// Its limit includes the offset.
+    selection: DroppedSelection,
 }
 
 impl DroppedPage {
@@ -147,30 +153,23 @@ impl DroppedPage {
         let offset = count("droppedOffset")?;
         let limit = count("droppedLimit")?;
         let search = text(bounded(form, "droppedSearch", SEARCH_BYTES_MAX)?).to_lowercase();
-        let filter = bounded(form, "droppedFilter", SEARCH_BYTES_MAX)?.to_vec();
-        let is_wanted = offset.is_some() || limit.is_some() || !search.is_empty() || !filter.is_empty();
-        let (offset, limit) = (offset.unwrap_or(0), limit.unwrap_or(usize::MAX));
-        Ok(is_wanted.then_some(DroppedPage { offset, limit, search, filter }))
+        let terms = text(bounded(form, "droppedFilter", SEARCH_BYTES_MAX)?);
+        let is_wanted = offset.is_some() || limit.is_some() || !search.is_empty() || !terms.is_empty();
+        let offset = offset.unwrap_or(0);
+        let limit = limit.map(|limit| limit.saturating_add(offset));
+        let selection = DroppedSelection { search, terms, limit, by_labels: false };
+        Ok(is_wanted.then_some(DroppedPage { offset, selection }))
     }
 
     /// Returns the page, and the number of all targets that match.
     fn select(&self, mut all: Vec<DroppedTarget>) -> Result<(Vec<DroppedTarget>, usize), ApiError> {
         // A tenant has no dropped targets, so it cannot make the server compile regular expressions.
         if !all.is_empty() {
-            let filter = DroppedFilter::parse(&self.filter);
-            let filter = filter.map_err(|problem| ApiError::parameter("droppedFilter", problem))?;
-            all.retain(|target| filter.matches(target) && (self.search.is_empty() || self.matches(target)));
+            let filter = self.selection.filter().map_err(|problem| ApiError::parameter("droppedFilter", problem))?;
+            all.retain(|target| filter.matches(target));
         }
         let count = all.len();
-        Ok((all.into_iter().skip(self.offset).take(self.limit).collect(), count))
-    }
-
-    fn matches(&self, target: &DroppedTarget) -> bool {
-        let text = searchable_text(target);
-        self.search.split_whitespace().all(|word| match word.strip_prefix('-') {
-            Some(excluded) if !excluded.is_empty() => !text.contains(excluded),
-            _ => text.contains(word),
-        })
+        Ok((all.into_iter().take(self.selection.limit.unwrap_or(usize::MAX)).skip(self.offset).collect(), count))
     }
 }
 
@@ -287,7 +286,10 @@ pub(crate) async fn target_metadata(api: &Api, form: &Form) -> ApiResult {
     let limit = limit.and_then(|limit| usize::try_from(limit).ok());
     let wanted = MetadataFilter { family: given("metric"), match_target: given("match_target"), limit };
     let names_family = wanted.family.is_none();
-    let WithWarnings { value: mut found, warnings } = source(api)?.metadata(form.caller.tenants(), wanted).await;
+    let limits = api.reply_limits(&form.caller);
+    let WithWarnings { value: mut found, warnings } =
+        source(api)?.metadata(form.caller.tenants(), wanted, limits.clone()).await;
+    let memory = limits.into_memory()?;
     found.retain(|m| matchers.iter().all(|matcher| matcher.matches_labels(&m.target)));
     if let Some(limit) = limit {
         found.truncate(up_to_target_end(&found, limit));
@@ -297,7 +299,7 @@ pub(crate) async fn target_metadata(api: &Api, form: &Form) -> ApiResult {
     };
     let bytes = found.iter().map(bytes).sum::<u64>() as usize;
     let put = move |out: &mut Vec<u8>| put_list(out, b"[]", &found, |out, m| put_target_metadata(out, m, names_family));
-    held::estimated(api, &form.caller, bytes, warnings, put).await
+    held::estimated_in(api, memory, bytes, warnings, put).await
 }
 
 /// As in Prometheus, the limit applies to whole targets: the metadata of the last one is complete.

@@ -10,7 +10,7 @@ use super::*;
 struct Fake(Result<RulerStatus, RpcError>);
 
 impl EvaluatingNode for Fake {
-    fn status(&self, _: &[TenantId]) -> RpcFuture<Vec<RulerStatus>> {
+    fn status(&self, _: &[TenantId], _: RuleFilter, _: ReplyLimits) -> RpcFuture<Vec<RulerStatus>> {
         futures::future::ready(self.0.clone().map(|status| vec![status])).boxed()
     }
 
@@ -55,7 +55,7 @@ async fn the_groups_of_all_rulers_are_shown_once_and_a_silent_ruler_is_named() {
     let silent = Err(RpcError("connection refused".to_owned()));
     let rulers = vec![ruler(&[("x", 5), ("z", 5)], "http://m"), ruler(&[("x", 7), ("y", 6)], "http://m"), silent];
     let rules = ClusterRules::new(Arc::new(Rulers(rulers)));
-    let groups = rules.status(&[TenantId::anonymous()]).await;
+    let groups = rules.status(&[TenantId::anonymous()], RuleFilter::default(), ReplyLimits::default()).await;
     let shown: Vec<_> = groups.value[0].groups.iter().map(|g| (g.name.as_str(), g.timing.unwrap().started.0)).collect();
     assert_eq!(shown, [("x", 7), ("y", 6), ("z", 5)]);
     assert_eq!(groups.warnings, ["ruler c did not respond, its rules are missing: connection refused"]);
@@ -66,7 +66,9 @@ async fn the_groups_of_all_rulers_are_shown_once_and_a_silent_ruler_is_named() {
 async fn a_loaded_group_that_no_ruler_evaluates_is_a_warning() {
     for (second, warnings) in [(vec![("y", 5)], 0), (vec![], 1)] {
         let rulers = vec![ruler(&[("x", 5)], "http://m"), ruler(&second, "http://m")];
-        let status = ClusterRules::new(Arc::new(Rulers(rulers))).status(&[TenantId::anonymous()]).await;
+        let status = ClusterRules::new(Arc::new(Rulers(rulers)))
+            .status(&[TenantId::anonymous()], RuleFilter::default(), ReplyLimits::default())
+            .await;
         assert_eq!(status.warnings.len(), warnings);
     }
 }

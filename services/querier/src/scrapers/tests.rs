@@ -1,7 +1,6 @@
 //! Scrapers that respond, fail or hang.
 
 use cluster::NodeId;
-use role_api::RpcError;
 use target_status::{ActiveTarget, DroppedTarget};
 
 use super::*;
@@ -23,7 +22,7 @@ impl Fake {
 }
 
 impl ScrapingNode for Fake {
-    fn targets(&self, _: &[TenantId], _: TargetFilter) -> RpcFuture<TargetsSnapshot> {
+    fn targets(&self, _: &[TenantId], _: TargetFilter, _: ReplyLimits) -> RpcFuture<TargetsSnapshot> {
         self.respond(TargetsSnapshot::clone)
     }
 
@@ -35,7 +34,7 @@ impl ScrapingNode for Fake {
         self.respond(|snapshot| snapshot.dropped_counts.contains_key(&scrape_pool).then(Vec::new))
     }
 
-    fn metadata(&self, _: &[TenantId], wanted: MetadataFilter) -> RpcFuture<Vec<TargetMetadata>> {
+    fn metadata(&self, _: &[TenantId], wanted: MetadataFilter, _: ReplyLimits) -> RpcFuture<Vec<TargetMetadata>> {
         self.respond(|_| vec![TargetMetadata { family: wanted.family.unwrap_or("f".to_owned()), ..Default::default() }])
     }
 
@@ -83,7 +82,7 @@ async fn targets_of_all_scrapers_are_shown_with_the_scraper() {
         ("s2", with_targets("p", &["a", "c"])),
         ("s3", with_targets("o", &["e"])),
     ]);
-    let replies = all.targets(&[], TargetFilter::all()).await;
+    let replies = all.targets(&[], TargetFilter::all(), ReplyLimits::default()).await;
     assert_eq!(shown(&replies.value), ["e s3", "a s2", "b s1", "c s2", "d s1"]);
     let counts: Vec<_> = replies.value.dropped_counts.iter().map(|(pool, n)| format!("{pool} {n}")).collect();
     assert_eq!(
@@ -92,7 +91,7 @@ async fn targets_of_all_scrapers_are_shown_with_the_scraper() {
     );
     assert_eq!(all.scrape_pools(&[]).await, WithWarnings::from(["o", "p", "z"].map(str::to_owned).to_vec()));
     let families: Vec<_> = all
-        .metadata(&[], MetadataFilter { family: Some("m".to_owned()), ..Default::default() })
+        .metadata(&[], MetadataFilter { family: Some("m".to_owned()), ..Default::default() }, ReplyLimits::default())
         .await
         .value
         .into_iter()
@@ -112,7 +111,7 @@ async fn scrapers_that_do_not_answer_are_reported() {
         ("s3", Fake::Hangs),
         ("s4", Fake::Fails("starting")),
     ]);
-    let replies = all.targets(&[], TargetFilter::all()).await;
+    let replies = all.targets(&[], TargetFilter::all(), ReplyLimits::default()).await;
     assert_eq!(shown(&replies.value), ["a s2"]);
     assert_eq!(
         replies.warnings,
@@ -126,7 +125,7 @@ async fn scrapers_that_do_not_answer_are_reported() {
     // One is enough for what all know.
     assert!(all.relabel_rules(&[], "p".to_owned()).await.warnings.is_empty());
     assert_eq!(all.relabel_rules(&[], "nope".to_owned()).await.warnings.len(), 3);
-    let none = cluster(Vec::new()).targets(&[], TargetFilter::all()).await;
+    let none = cluster(Vec::new()).targets(&[], TargetFilter::all(), ReplyLimits::default()).await;
     assert_eq!(none.warnings, ["no scraper is up, so no targets are known"]);
 }
 

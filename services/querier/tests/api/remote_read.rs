@@ -296,3 +296,17 @@ fn the_recorded_verdicts_on_entries_of_remote_read_hold() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_selectors_of_remote_read_and_of_federation_share_a_read_scope() {
+    use tower::ServiceExt;
+    let mut store = MemoryStore::default();
+    store.needs_read_scope = true;
+    let router = crate::router_of(store, ApiOptions::default(), &Arc::new(FakeProcess::default()));
+    // One literal of snappy, with a query for `{a="b"}`.
+    let query = &b"\x0c\x2c\x0a\x0a\x10\x01\x1a\x06\x12\x01a\x1a\x01b"[..];
+    for (method, route, body) in [("POST", "/api/v1/read", query), ("GET", "/federate?match[]=x&match[]=y", &[][..])] {
+        let request = axum::http::Request::builder().method(method).uri(route).body(axum::body::Body::from(body));
+        assert_eq!(router.clone().oneshot(request.unwrap()).await.unwrap().status(), 200, "{route}");
+    }
+}

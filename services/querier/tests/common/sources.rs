@@ -12,7 +12,7 @@ use querier::{
     TargetsSnapshot, WalReplay, WithWarnings,
 };
 use relabel::Rule;
-use role_api::HeadCardinality;
+use role_api::{HeadCardinality, ReplyLimits, RuleFilter};
 use rules::GroupStatus;
 
 #[derive(Default)]
@@ -27,6 +27,10 @@ pub(crate) struct FakeProcess {
     pub(crate) relabel_rules: Vec<Rule>,
     pub(crate) metadata: Vec<TargetMetadata>,
     pub(crate) groups: Vec<Arc<GroupStatus>>,
+    /// Whether it returns all rules, as a ruler of 0.9 does.
+    pub(crate) ignores_rule_filter: bool,
+    /// The memory that each reply about targets or rules takes.
+    pub(crate) reply_bytes: usize,
     /// If set, counting the heads never ends. It has the number of attempts.
     pub(crate) endless_countings: Option<AtomicU64>,
 }
@@ -46,7 +50,13 @@ impl FakeProcess {
 }
 
 impl TargetSource for FakeProcess {
-    fn targets(&self, _: &[TenantId], _: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
+    fn targets(
+        &self,
+        _: &[TenantId],
+        _: TargetFilter,
+        limits: ReplyLimits,
+    ) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
+        drop(limits.keep(self.reply_bytes));
         self.with_warnings(self.targets.clone())
     }
 
@@ -58,7 +68,13 @@ impl TargetSource for FakeProcess {
         self.with_warnings(self.targets.dropped_counts.contains_key(&scrape_pool).then(|| self.relabel_rules.clone()))
     }
 
-    fn metadata(&self, _: &[TenantId], wanted: MetadataFilter) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
+    fn metadata(
+        &self,
+        _: &[TenantId],
+        wanted: MetadataFilter,
+        limits: ReplyLimits,
+    ) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
+        drop(limits.keep(self.reply_bytes));
         self.with_warnings(self.metadata_of(wanted.family.as_deref()))
     }
 
@@ -68,9 +84,19 @@ impl TargetSource for FakeProcess {
 }
 
 impl RuleSource for FakeProcess {
-    fn status(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>> {
+    fn status(
+        &self,
+        tenants: &[TenantId],
+        wanted: RuleFilter,
+        limits: ReplyLimits,
+    ) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>> {
+        drop(limits.keep(self.reply_bytes));
         let status = RulerStatus { groups: self.groups.clone(), ..RulerStatus::default() };
-        Box::pin(std::future::ready(vec![status; tenants.len()].into()))
+        let mut all = vec![status; tenants.len()];
+        if !self.ignores_rule_filter {
+            wanted.reduce(&mut all);
+        }
+        Box::pin(std::future::ready(all.into()))
     }
 }
 

@@ -28,6 +28,7 @@ type Samples = BTreeMap<i64, Sample>;
 pub(crate) struct MemoryStore {
     series: BTreeMap<SeriesId, (Labels, Samples)>,
     exemplars: BTreeMap<Labels, Vec<Exemplar>>,
+    pub(crate) needs_read_scope: bool,
     /// A request that reaches before this time fails with the error, or hangs without one.
     pub(crate) broken_before: Option<(TimestampMs, Option<SelectError>)>,
 }
@@ -166,6 +167,7 @@ fn histogram_chunks(run: &[(i64, &Sample)]) -> Vec<Chunk> {
 
 impl Queryable for MemoryStore {
     fn select(&self, request: SelectRequest) -> Selection {
+        assert!(!self.needs_read_scope || role_api::ReadScope::current().is_some(), "a read outside of a scope");
         let range = request.range;
         if let Some((_, error)) = self.broken_before.as_ref().filter(|(before, _)| range.mint < *before) {
             return stream::iter(error.clone().map(Err)).chain(stream::pending()).boxed().into();

@@ -286,10 +286,10 @@ async fn openmetrics_bodies_have_exemplars_and_metadata() {
     let (labels, _, value, exemplar) = &held.exemplars[0];
     assert_eq!((labels.metric_name(), *value, exemplar.get("trace_id")), (Some("a_total"), 0.5, Some("x")));
     drop(held);
-    let metadata = fixture.scraper.metadata(&[model::TenantId::anonymous()], &Default::default());
+    let metadata = Vec::from_iter(fixture.scraper.all_metadata(&[model::TenantId::anonymous()], None));
     assert_eq!(metadata.len(), 1);
     assert_eq!((metadata[0].family.as_str(), metadata[0].metadata.help.as_str()), ("a", "Help."));
-    assert!(fixture.scraper.metadata(&[], &Default::default()).is_empty());
+    assert_eq!(fixture.scraper.all_metadata(&[], None).count(), 0);
     for (family, selector, limit, expected) in [
         ("a", "{job=~'.+'}", 1, 1),
         ("b", "{job=~'.+'}", 1, 0),
@@ -298,7 +298,8 @@ async fn openmetrics_bodies_have_exemplars_and_metadata() {
     ] {
         let (family, match_target) = (Some(family.to_owned()), Some(selector.to_owned()));
         let wanted = target_status::MetadataFilter { family, match_target, limit: Some(limit) };
-        assert_eq!(fixture.scraper.metadata(&[model::TenantId::anonymous()], &wanted).len(), expected, "{wanted:?}");
+        let found = fixture.scraper.pools().metadata(&[model::TenantId::anonymous()], &wanted, &Default::default());
+        assert_eq!(found.unwrap().len(), expected, "{wanted:?}");
     }
 }
 

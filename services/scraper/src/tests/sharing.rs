@@ -514,7 +514,7 @@ async fn the_states_of_all_scrapers_contain_all_targets() {
         let scraper: &dyn ScrapingNode = &node.fixture.scraper;
         parts.push((
             node.name.clone(),
-            scraper.targets(&[model::TenantId::anonymous()], TargetFilter::all()).await.unwrap(),
+            scraper.targets(&[model::TenantId::anonymous()], TargetFilter::all(), Default::default()).await.unwrap(),
         ));
     }
     let all = TargetsSnapshot::united(parts);

@@ -51,13 +51,10 @@ async fn a_job_writes_only_as_its_tenant_and_ends_its_series_when_it_moves() {
     for (tenant, jobs) in [("a", vec![]), ("b", vec!["j"]), ("anonymous", vec!["k"])] {
         let scraper = &fixture.scraper;
         let tenants = &[id(tenant)];
-        let targets = scraper.targets(tenants, &TargetFilter::all());
+        let targets = scraper.pools().targets(tenants, &TargetFilter::all(), &Default::default()).unwrap();
         assert_eq!(scraper.scrape_pools(tenants), jobs);
         assert_eq!(Vec::from_iter(targets.dropped_counts.keys()), jobs);
-        assert_eq!(
-            (targets.active.len(), scraper.metadata(tenants, &Default::default()).len()),
-            (jobs.len(), jobs.len())
-        );
+        assert_eq!((targets.active.len(), scraper.all_metadata(tenants, None).count()), (jobs.len(), jobs.len()));
         assert_eq!(scraper.relabel_rules(tenants, "j").is_some(), tenant == "b");
     }
     let problems = fixture.process.health.all(TimestampMs(0));

@@ -8,9 +8,10 @@ use futures::future::BoxFuture;
 use ingester::Ingester;
 use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange};
 use querier::{
-    ExemplarSource, MetadataFilter, MetadataSource, NextScrape, NextScrapeRequest, RuleSource, RulerStatus,
-    TargetFilter, TargetMetadata, TargetSource, TargetsSnapshot, WithWarnings,
+    ExemplarSource, MetadataFilter, MetadataSource, NextScrape, NextScrapeRequest, ReplyLimits, RuleFilter, RuleSource,
+    RulerStatus, TargetFilter, TargetMetadata, TargetSource, TargetsSnapshot, WithWarnings,
 };
+use role_api::{RpcFuture, ScrapingNode};
 use rule_runner::Manager;
 use scraper::Scraper;
 use storage::SelectError;
@@ -35,8 +36,7 @@ impl MetadataSource for LocalSources {
                 families.entry(name).or_default().push(metadata);
             }
         }
-        let of_targets = MetadataFilter { family: family.map(str::to_owned), ..MetadataFilter::default() };
-        for m in self.scraper.metadata(std::slice::from_ref(tenant), &of_targets) {
+        for m in self.scraper.all_metadata(std::slice::from_ref(tenant), family) {
             let known = families.entry(m.family).or_default();
             if !known.contains(&m.metadata) {
                 known.push(m.metadata);
@@ -59,12 +59,17 @@ impl ExemplarSource for LocalSources {
 }
 
 impl TargetSource for LocalSources {
-    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
-        futures::future::ready(self.scraper.targets(tenants, &wanted).into()).boxed()
+    fn targets(
+        &self,
+        tenants: &[TenantId],
+        wanted: TargetFilter,
+        limits: ReplyLimits,
+    ) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>> {
+        or_warning(self.scraper.targets(tenants, wanted, limits))
     }
 
     fn scrape_pools(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<String>>> {
-        futures::future::ready(self.scraper.scrape_pools(tenants).into()).boxed()
+        futures::future::ready(Scraper::scrape_pools(&self.scraper, tenants).into()).boxed()
     }
 
     fn relabel_rules(
@@ -72,15 +77,16 @@ impl TargetSource for LocalSources {
         tenants: &[TenantId],
         scrape_pool: String,
     ) -> BoxFuture<'_, WithWarnings<Option<Vec<relabel::Rule>>>> {
-        futures::future::ready(self.scraper.relabel_rules(tenants, &scrape_pool).into()).boxed()
+        futures::future::ready(Scraper::relabel_rules(&self.scraper, tenants, &scrape_pool).into()).boxed()
     }
 
     fn metadata(
         &self,
         tenants: &[TenantId],
         wanted: MetadataFilter,
+        limits: ReplyLimits,
     ) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>> {
-        futures::future::ready(self.scraper.metadata(tenants, &wanted).into()).boxed()
+        or_warning(self.scraper.metadata(tenants, wanted, limits))
     }
 
     fn next_scrape(
@@ -88,14 +94,22 @@ impl TargetSource for LocalSources {
         tenants: &[TenantId],
         request: NextScrapeRequest,
     ) -> BoxFuture<'_, WithWarnings<Option<NextScrape>>> {
-        let response = role_api::ScrapingNode::next_scrape(&*self.scraper, tenants, request);
-        let failed = |error: role_api::RpcError| WithWarnings { value: None, warnings: vec![error.to_string()] };
-        response.map(move |response| response.map_or_else(failed, WithWarnings::from)).boxed()
+        or_warning(self.scraper.next_scrape(tenants, request))
     }
 }
 
+fn or_warning<T: Default + 'static>(response: RpcFuture<T>) -> BoxFuture<'static, WithWarnings<T>> {
+    let failed = |error: role_api::RpcError| WithWarnings { value: T::default(), warnings: vec![error.to_string()] };
+    response.map(move |response| response.map_or_else(failed, WithWarnings::from)).boxed()
+}
+
 impl RuleSource for LocalSources {
-    fn status(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>> {
+    fn status(
+        &self,
+        tenants: &[TenantId],
+        _: RuleFilter,
+        _: ReplyLimits,
+    ) -> BoxFuture<'_, WithWarnings<Vec<RulerStatus>>> {
         futures::future::ready(Vec::from_iter(tenants.iter().map(|tenant| self.rules.status(tenant))).into()).boxed()
     }
 }
