@@ -16,6 +16,7 @@ use read_protocol::RawSeries;
 use read_protocol::remote_read::{
     self, CHUNKS_TYPE, REQUEST_BYTES_MAX, RemoteReadQuery, ResponseType, SAMPLES_TYPE, STORED_HEADER, WARNING_HEADER,
 };
+use role_api::{ReadScope, ReadScopeKind};
 use storage::{Chunk, ChunkEncoding, Shard, WantedSamples};
 use tenant_access::Caller;
 use tokio::time::Instant;
@@ -97,6 +98,7 @@ async fn respond(api: &Api, request: Request) -> Response {
             let is_exempt = view != RawView::Served && caller.is_operator();
             let limits = &if is_exempt { QueryLimits::default() } else { QueryLimits::new(api, caller) };
             let response = respond_to_queries(api, caller, limits, view, queries, response_type);
+            let response = ReadScope::run(ReadScopeKind::OfRequest, response);
             limits.run(api, caller, Box::pin(api.in_turn(&api.remote_reads, caller, response))).await
         }
         Err(error) => Err(ApiError::internal(error)),
