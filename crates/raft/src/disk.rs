@@ -21,7 +21,7 @@ use rocksdb::{
 
 use cluster::DecodeError;
 
-use crate::sync_mark::SyncMark;
+use crate::sync_mark::{SyncMark, Synced};
 use crate::transport::VoterId;
 
 const META: &str = "meta";
@@ -56,9 +56,6 @@ const WAL_BYTES_MAX: u64 = 32 << 20;
 /// Disk space that must be free before RocksDB is opened. It then writes some 40 KiB to its file `LOG`, and a build
 /// with assertions, such as Debian's, aborts the process if that fails.
 const OPEN_FREE_BYTES: usize = 256 << 10;
-
-const LOST_END: &str = "the Raft log ends before records that were synced. If you have written a copy of a running \
-                        directory over this one, delete only its file `synced`";
 
 /// Why a Raft directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -146,15 +143,10 @@ impl Db {
         let dir = &directory.path;
         check_free_space(dir)?;
         let io_error = |source| OpenError::Io { dir: dir.clone(), source };
-        let synced = SyncMark::read(dir).map_err(io_error)?;
-        let rocks = recover(dir, synced.map(|synced| synced.sequence)).map_err(|e| classify(dir, e))?;
+        let rocks = recover(dir, SyncMark::read(dir).map_err(io_error)?)?;
         let id = identify(dir, &rocks)?;
-        let sequence = rocks.latest_sequence_number();
-        if synced.is_some_and(|synced| synced.is_original && sequence < synced.sequence) {
-            return Err(OpenError::Corrupt { dir: dir.clone(), source: LOST_END.into() });
-        }
         // Opening has made all that it read durable.
-        let synced = SyncMark::create(dir, sequence).map_err(io_error)?;
+        let synced = SyncMark::create(dir, rocks.latest_sequence_number()).map_err(io_error)?;
         Ok(Db { rocks, id, synced, directory })
     }
 
@@ -288,18 +280,22 @@ enum OpenMode {
 /// Opens an existing database. A power loss can leave zeros or other bytes in place of records that were not synced, and
 /// so never acknowledged. These are discarded. A bad record that was synced is corruption: without it, the voter might
 /// have forgotten a vote.
-fn recover(dir: &Path, synced: Option<u64>) -> Result<DB, rocksdb::Error> {
-    let path = dir.join("db");
-    let error = match open_rocks(&path, OpenMode::Strict) {
-        Err(error) if error.kind() == ErrorKind::Corruption => error,
-        opened => return opened,
-    };
-    let intact = open_rocks(&path, OpenMode::Inspect)?.latest_sequence_number();
-    if !synced.is_some_and(|synced| (1..=intact).contains(&synced)) {
-        return Err(error);
+fn recover(dir: &Path, synced: Option<Synced>) -> Result<DB, OpenError> {
+    let open = |mode| open_rocks(&dir.join("db"), mode).map_err(|e| classify(dir, e));
+    let Some(synced) = synced else { return open(OpenMode::Strict) };
+    if open(OpenMode::Inspect)?.latest_sequence_number() < synced.sequence {
+        let source = "the Raft log ends before records that were synced".into();
+        return if synced.is_original {
+            Err(OpenError::Corrupt { dir: dir.into(), source })
+        } else {
+            open(OpenMode::Strict)
+        };
     }
-    tracing::warn!(%error, "discarding the end of the Raft log, which was never synced");
-    open_rocks(&path, OpenMode::DiscardBadEnd)
+    open(OpenMode::Strict).or_else(|error| {
+        let OpenError::Corrupt { source, .. } = error else { return Err(error) };
+        tracing::warn!(error = %source, "discarding the end of the Raft log, which was never synced");
+        open(OpenMode::DiscardBadEnd)
+    })
 }
 
 /// Checks for free space by writing a file and deleting it. Unlike the free space of the file system, this also finds
@@ -356,7 +352,6 @@ fn create(dir: &Path, path: &Path, id: VoterId) -> Result<(), OpenError> {
     if unfinished.try_exists().map_err(fail)? {
         fs::remove_dir_all(&unfinished).map_err(fail)?;
     }
-    SyncMark::remove(dir).map_err(fail)?;
     check_free_space(dir)?;
     let rocks = open_rocks(&unfinished, OpenMode::Create).map_err(|e| classify(dir, e))?;
     let mut batch = WriteBatch::default();

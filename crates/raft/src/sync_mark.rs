@@ -1,15 +1,17 @@
 //! The file `synced` of a Raft directory.
+//!
+//! It has three numbers of 8 bytes, little-endian: a sequence number of RocksDB up to which writes are durable, and the
+//! `mtime` and `ctime` of `db/CURRENT` in nanoseconds. RocksDB replaces that file whenever it opens the database for
+//! writing, and never changes it. So another `mtime` shows that the mark is outdated, as after a rollback, and another
+//! `ctime` that the directory may be a copy.
 
 use std::fs::{self, File};
-use std::io::{self, Read as _};
-use std::os::unix::fs::FileExt;
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::time::UNIX_EPOCH;
 
 const NAME: &str = "synced";
 
-/// Has a sequence number of RocksDB up to which writes are durable, and the file's own time of creation in nanoseconds.
-/// Each takes 8 bytes, little-endian.
 pub(crate) struct SyncMark(File);
 
 #[derive(Clone, Copy)]
@@ -20,22 +22,22 @@ pub(crate) struct Synced {
 }
 
 impl SyncMark {
-    /// `None` if the file is missing, as in earlier versions, or a crash has left it incomplete.
+    /// `None` if the mark is missing, incomplete or outdated.
     pub(crate) fn read(dir: &Path) -> io::Result<Option<Synced>> {
-        let mut file = match File::open(dir.join(NAME)) {
+        let (bytes, [mtime, ctime]) = match fs::read(dir.join(NAME)).and_then(|bytes| Ok((bytes, times(dir)?))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            opened => opened?,
+            read => read?,
         };
-        let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes)?;
-        let &[sequence, created] = bytes.as_chunks().0 else { return Ok(None) };
-        let is_original = created_ns(&file) == Some(u64::from_le_bytes(created));
-        Ok(Some(Synced { sequence: u64::from_le_bytes(sequence), is_original }))
+        let &[sequence, marked_mtime, marked_ctime] = bytes.as_chunks().0 else { return Ok(None) };
+        let synced = Synced { sequence: u64::from_le_bytes(sequence), is_original: marked_ctime == ctime };
+        Ok((marked_mtime == mtime).then_some(synced))
     }
 
+    /// The database must be open.
     pub(crate) fn create(dir: &Path, sequence: u64) -> io::Result<SyncMark> {
+        let [mtime, ctime] = times(dir)?;
         let file = File::options().write(true).create(true).truncate(false).open(dir.join(NAME))?;
-        file.write_all_at([sequence, created_ns(&file).unwrap_or(0)].map(u64::to_le_bytes).as_flattened(), 0)?;
+        file.write_all_at([sequence.to_le_bytes(), mtime, ctime].as_flattened(), 0)?;
         file.sync_all()?;
         File::open(dir)?.sync_all()?;
         Ok(SyncMark(file))
@@ -45,17 +47,10 @@ impl SyncMark {
     pub(crate) fn advance(&self, sequence: u64) -> io::Result<()> {
         self.0.write_all_at(&sequence.to_le_bytes(), 0)
     }
-
-    pub(crate) fn remove(dir: &Path) -> io::Result<()> {
-        match fs::remove_file(dir.join(NAME)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        }
-    }
 }
 
-/// `None` if the file system does not record it.
-fn created_ns(file: &File) -> Option<u64> {
-    let created = file.metadata().and_then(|metadata| metadata.created()).ok()?;
-    created.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
+fn times(dir: &Path) -> io::Result<[[u8; 8]; 2]> {
+    let current = fs::metadata(dir.join("db/CURRENT"))?;
+    let times = [(current.mtime(), current.mtime_nsec()), (current.ctime(), current.ctime_nsec())];
+    Ok(times.map(|(seconds, nanos)| seconds.wrapping_mul(1_000_000_000).wrapping_add(nanos).to_le_bytes()))
 }

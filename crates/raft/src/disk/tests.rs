@@ -137,8 +137,9 @@ fn zeros_are_corruption_only_in_records_that_were_synced() {
 fn a_cut_is_corruption_only_in_records_that_were_synced() {
     for (length, intact) in [(100 * 132 - 5, Some(99)), (80 * 132, Some(80)), (80 * 132 - 1, None), (0, None)] {
         let (dir, wal) = partly_synced();
-        File::options().write(true).open(wal).unwrap().set_len(length).unwrap();
+        File::options().write(true).open(&wal).unwrap().set_len(length).unwrap();
         check_entries(&dir, intact);
+        assert!(intact.is_some() || wal.exists(), "a rejected directory stays as it is");
     }
 }
 
@@ -146,22 +147,33 @@ fn a_cut_is_corruption_only_in_records_that_were_synced() {
 fn a_copy_that_has_read_the_log_before_the_mark_opens() {
     let (dir, wal) = partly_synced();
     File::options().write(true).open(wal).unwrap().set_len(50 * 132).unwrap();
-    let [mark, copy] = ["synced", "copy"].map(|name| dir.path().join("raft").join(name));
-    let created = |path| fs::metadata(path).unwrap().created().unwrap();
-    // The clock of files is coarse.
-    while !copy.exists() || created(&copy) == created(&mark) {
-        fs::remove_file(&copy).ok();
-        fs::copy(&mark, &copy).unwrap();
+    // As `cp -a` leaves it, in another folder or over the original. The clock of files is coarse.
+    let current = File::open(dir.path().join("raft/db/CURRENT")).unwrap();
+    while SyncMark::read(&dir.path().join("raft")).unwrap().unwrap().is_original {
+        current.set_modified(current.metadata().unwrap().modified().unwrap()).unwrap();
     }
-    fs::rename(&copy, &mark).unwrap();
     check_entries(&dir, Some(50));
 }
 
 #[test]
-fn a_new_database_does_not_inherit_the_mark_of_a_deleted_one() {
+fn a_mark_from_before_a_rollback_excuses_no_corruption() {
     let (dir, _) = partly_synced();
-    fs::remove_dir_all(dir.path().join("raft/db")).unwrap();
-    check_entries(&dir, Some(0));
+    let raft = dir.path().join("raft");
+    // Version 0.9 knows no mark. The clock of files is coarse.
+    let earlier = loop {
+        let rocks = open_rocks(&raft.join("db"), OpenMode::Strict).unwrap();
+        if SyncMark::read(&raft).unwrap().is_none() {
+            break rocks;
+        }
+    };
+    (0..100_u8).for_each(|key| earlier.put([key], [7; 100]).unwrap());
+    earlier.flush_wal(true).unwrap();
+    drop(earlier);
+    let wal = files(&dir, ".log").into_iter().max().unwrap();
+    let mut flipped = fs::read(&wal).unwrap();
+    flipped[5000] ^= 1;
+    fs::write(wal, flipped).unwrap();
+    check_entries(&dir, None);
 }
 
 #[test]
