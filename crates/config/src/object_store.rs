@@ -512,7 +512,8 @@ config:
                 "create S3 client: endpoint must not contain a user or password; use access_key and secret_key",
             ),
             (
-                "type: AZURE\nconfig: {storage_account: a, container: c, endpoint: 'u:hunter2@b'}",
+                "type: AZURE\nconfig: {storage_account: a, container: c, \
+                 storage_connection_string: 'BlobEndpoint=http://u:hunter2@b;AccountKey=k'}",
                 "create AZURE client: endpoint must not contain a user or password; use storage_account_key",
             ),
             ("type: S3\nconfig: {endpoint: a}", "create S3 client: no s3 bucket in config file"),

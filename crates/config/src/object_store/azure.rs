@@ -85,6 +85,9 @@ impl RawAzure {
         } else {
             self.connection()?
         };
+        if url.contains('@') {
+            return Err("endpoint must not contain a user or password; use storage_account_key".to_owned());
+        }
         let pipeline = &self.pipeline_config;
         let set = [
             ("storage_create_container", self.storage_create_container),
@@ -113,7 +116,6 @@ impl RawAzure {
         let faults = [
             (self.storage_account.is_empty(), "storage_account is required but not configured"),
             (self.container.is_empty(), "no container specified"),
-            (self.endpoint.contains('@'), "endpoint must not contain a user or password; use storage_account_key"),
             (has_key && has_string, "storage_account_key and storage_connection_string cannot both be set"),
             (
                 has_other && !self.user_assigned_id.is_empty(),
