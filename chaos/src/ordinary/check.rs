@@ -154,6 +154,9 @@ fn scrapes(history: &History) -> Vec<String> {
 
 /// No response mixes two scrapes, unless a node is away or stalls, so that scrapes are covered, buffered or slow.
 fn whole_scrapes(history: &History) -> Vec<String> {
+    if history.compared_scrapes == 0 {
+        return vec!["no response had a scrape to compare".to_owned()];
+    }
     let is_disturbed = |allowance: &Allowance| !allowance.problems.is_empty() || allowance.gap_ms > INTERVAL_MS;
     let unexplained = history.mixed_ms.iter().filter(|at_ms| !history.allows(&[**at_ms], is_disturbed));
     unexplained.map(|at_ms| format!("a response mixes two scrapes {}", history.when(*at_ms))).collect()

@@ -22,6 +22,8 @@ pub struct History {
     /// Queries and writes to the subject.
     pub requests: usize,
     pub failed_requests: Vec<FailedRequest>,
+    /// How often a response has had two series of one target to compare.
+    pub compared_scrapes: usize,
     /// When a response of the subject without a warning has mixed two scrapes.
     pub mixed_ms: Vec<i64>,
     /// One for each time that a node of the subject has listed a warning or a critical problem.

@@ -53,9 +53,12 @@ impl Probes {
         let mut client = subject.client();
         probes.repeat(REQUEST_INTERVAL, recorder, move |recorder| {
             // The other probes count the requests that fail.
-            let mixed = api::query(&mut client, "timestamp(weight) != timestamp(fault)", now_ms()).and_then(complete);
-            if mixed.is_ok_and(|mixed| !mixed.is_empty()) {
-                recorder.lock().mixed_ms.push(now_ms());
+            let found = api::query(&mut client, "timestamp(weight) - timestamp(fault)", now_ms()).and_then(complete);
+            let Ok(found) = found else { return };
+            let mut history = recorder.lock();
+            history.compared_scrapes += found.series().len();
+            if found.series().iter().flat_map(|one| &one.samples).any(|sample| sample.1 != 0.0) {
+                history.mixed_ms.push(now_ms());
             }
         });
         for machine in &subject.machines {

@@ -20,7 +20,14 @@ fn faultless(kind: Kind) -> History {
         Observations { stored: vec![weight], sums: vec![sum], notifications, forwarded }
     };
     let events = vec![Event { kind, began_ms: 40_000, ended_ms: 50_000 }];
-    History { ended_ms: 120_000, events, subject: side(0), reference: side(1500), ..History::default() }
+    History {
+        ended_ms: 120_000,
+        compared_scrapes: 1,
+        events,
+        subject: side(0),
+        reference: side(1500),
+        ..History::default()
+    }
 }
 
 fn firing(name: &str, received_ms: i64) -> Notification {
@@ -83,6 +90,7 @@ fn a_target_that_is_never_scraped_or_no_longer_is_found() {
 #[test]
 fn scrapes_may_mix_only_while_a_node_is_away_or_stalls() {
     check(Kind::Restart, |history| history.mixed_ms.push(45_000), &[]);
+    check(Kind::Restart, |history| history.compared_scrapes = 0, &["whole scrapes"]);
     check(Kind::Stall, |history| history.mixed_ms.push(45_000), &[]);
     check(Kind::Label, |history| history.mixed_ms.push(45_000), &["whole scrapes"]);
     check(Kind::Restart, |history| history.mixed_ms.push(70_000), &["whole scrapes"]);
