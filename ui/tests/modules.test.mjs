@@ -334,11 +334,10 @@ test('a graph shows an outage between two steps, also of a series that no step h
   assert.deepEqual([...table.range.avg], [1, 1, NaN]);
 });
 
-test('a query across tenants is blocked at the first of them, with a warning about the defaults', () => {
-  const warning = "      # A tenant's list replaces defaults.blocked_queries, so repeat those entries in it.\n";
+test('a query across tenants is blocked at the first of them, and keeps the defaults', () => {
   const entry = '      - pattern: "x > 1"\n        reason: too slow\n';
-  assert.equal(linesForQuery('x > 1', 'a|b'), `tenants:\n  a:\n    blocked_queries:\n${warning}${entry}`);
-  assert.doesNotMatch(linesForQuery('x > 1'), /#/);
+  assert.equal(linesForQuery('x > 1', 'a|b'), `tenants:\n  a:\n    extra_blocked_queries:\n${entry}`);
+  assert.match(linesForQuery('x > 1'), /^defaults:\n {2}blocked_queries:\n/);
 });
 
 test('reads all tenants only if the server permits it', () => {

@@ -153,8 +153,8 @@ check('the title of a hidden Alerts page counts a new alert', async (page, narth
   await page.evaluate(() => Object.defineProperty(document, 'hidden', { value: true }));
   // The page takes its count before the alert fires.
   await page.clock.runFor(1000);
-  await page.route('**/api/v1/alerts', (route) =>
-    route.fulfill({ json: { status: 'success', data: { alerts: [{ state: 'firing' }] } } }),
+  await page.route('**/api/v1/alerts?only=count', (route) =>
+    route.fulfill({ json: { status: 'success', data: { firing: 1 } } }),
   );
   await until(async () => {
     await page.clock.fastForward(1000);
@@ -163,7 +163,7 @@ check('the title of a hidden Alerts page counts a new alert', async (page, narth
 });
 
 check('a badge does not claim that nothing fires while a ruler does not respond', async (page, { url }) => {
-  const json = { status: 'success', data: { alerts: [], groups: [] }, warnings: ['ruler-1 has not responded'] };
+  const json = { status: 'success', data: { firing: 0, groups: [] }, warnings: ['ruler-1 has not responded'] };
   await page.route(/api\/v1\/(alerts|rules)\b/, (route) => route.fulfill({ json }));
   await page.goto(`${url}flags`);
   const badge = page.getByRole('link', { name: 'Alerts ?' });
@@ -196,8 +196,8 @@ check('a view that is slow to load says within 15 s that its data is old, and re
 
 check('the Alerts badge follows a long list at once, whatever the series ALERTS say', async (page) => {
   let count = 3000;
-  await page.route('**/api/v1/alerts', (route) =>
-    route.fulfill({ json: { status: 'success', data: { alerts: Array(count).fill({ state: 'firing' }) } } }),
+  await page.route('**/api/v1/alerts?only=count', (route) =>
+    route.fulfill({ json: { status: 'success', data: { firing: count } } }),
   );
   await openPaused(page, 'flags', '--config.file');
   for (count of [3001, 2000, 0]) {

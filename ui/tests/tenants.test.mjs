@@ -160,7 +160,7 @@ check('shows an operator the server, and the limits and pairs of all', async (pa
   await area(page, 'Cluster').click();
   await see(page, 'Data directory');
   // Only the badges are about the tenant.
-  assert.deepEqual([...withTenant].sort(), ['alerts', 'query', 'status/senders']);
+  assert.deepEqual([...withTenant].sort(), ['alerts?only=count', 'query', 'status/senders']);
 });
 
 check('tells a tenant on every page that its series are rejected', async (page, { trusting: { url } }) => {

@@ -1,6 +1,5 @@
 // The numbers beside the names of the pages. They come from the same routes as the pages.
 import { useEffect } from 'preact/hooks';
-import type { Alert } from '../alerts/rules-response';
 import { poll, type PollState } from '../api/poll';
 import { BACKGROUND, request } from '../api/request';
 import type { QueryData } from '../api/types';
@@ -74,10 +73,10 @@ async function countTargetsDown(signal: AbortSignal): Promise<Count> {
   return unlessPartial(data.activeTargets.length, warnings);
 }
 
-/** Only the list is exact: senders write the series `ALERTS` too. */
+/** A count of the series `ALERTS` would include those of senders. */
 async function countAlertsFiring(signal: AbortSignal): Promise<Count> {
-  const { data, warnings } = await request<{ alerts: Alert[] }>('alerts', {}, signal);
-  return unlessPartial(data.alerts.filter(({ state }) => state === 'firing').length, warnings);
+  const { data, warnings } = await request<{ firing?: number }>('alerts', { only: 'count' }, signal);
+  return data.firing === undefined ? '?' : unlessPartial(data.firing, warnings);
 }
 
 /** Undefined without sites. */

@@ -12,7 +12,7 @@ import { textFilter } from '../components/text-filter';
 import { formatDuration, formatElapsed } from '../format/duration';
 import { formatInteger } from '../format/number';
 import { session } from '../tenants/session';
-import { linesForDashboard, linesForQuery, REPLACES_DEFAULTS } from './blocking-lines';
+import { linesForDashboard, linesForQuery } from './blocking-lines';
 import { Fact } from './server-facts';
 
 interface Query {
@@ -171,7 +171,6 @@ function details({ query, tenant, rangeSeconds, stepSeconds, client, userAgent, 
           </>
         )}
       </p>
-      {tenant && <p class="hint">{REPLACES_DEFAULTS}</p>}
     </>
   );
 }

@@ -7,7 +7,7 @@ use json::{NO_DATE, put_date, put_int, put_labels, put_list, put_number, put_tex
 use promql::numbers::format_e;
 use promql_engine::Reservation;
 use role_api::{RuleFilter, RuleGroupKey};
-use rules::{Alert, AlertingStatus, EmptySelector, EvaluationTiming, GroupStatus, RuleHealth, RuleStatus};
+use rules::{Alert, AlertState, AlertingStatus, EmptySelector, EvaluationTiming, GroupStatus, RuleHealth, RuleStatus};
 use sha2::{Digest, Sha256};
 
 use super::Api;
@@ -199,6 +199,15 @@ pub(crate) async fn rules(api: &Api, form: &Form) -> ApiResult {
 pub(crate) async fn alerts(api: &Api, form: &Form) -> ApiResult {
     let wanted = RuleFilter { without_recording: true, without_inactive: true, ..RuleFilter::default() };
     let (WithWarnings { value: groups, warnings }, memory) = groups(api, form, wanted).await?;
+    match form.get("only") {
+        b"" => {}
+        b"count" => {
+            let firing = alerts_of(&groups).filter(|(_, alert)| alert.state == AlertState::Firing).count();
+            let put = move |out: &mut Vec<u8>| put_tree(out, &serde_json::json!({ "firing": firing }));
+            return held::estimated_in(api, memory, 0, warnings, put).await;
+        }
+        _ => return Err(ApiError::parameter("only", "expected count")),
+    }
     let bytes = alerts_of(&groups).map(|(_, alert)| alert_bytes(alert)).sum();
     let put = move |out: &mut Vec<u8>| {
         out.extend_from_slice(b"{\"alerts\":");

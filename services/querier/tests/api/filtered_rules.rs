@@ -93,3 +93,13 @@ async fn all_pages_of_rules_are_those_of_a_ruler_that_sends_everything() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_count_of_firing_alerts_is_that_of_the_list() {
+    let router = router(false, &["a", "b"]);
+    let list = get(&router, "alerts").await;
+    let alerts = list["data"]["alerts"].as_array().unwrap();
+    let firing = alerts.iter().filter(|alert| alert["state"] == "firing").count();
+    assert!((1..alerts.len()).contains(&firing));
+    assert_eq!(get(&router, "alerts?only=count").await["data"], serde_json::json!({ "firing": firing }));
+}
