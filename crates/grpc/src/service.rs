@@ -139,7 +139,7 @@ impl AdmittedCall {
     /// The limits of a reply about `tenants`. As in the querier, it counts for the first of them.
     pub(crate) fn reply_limits(&self, budget: &Budget, tenants: &[TenantId]) -> ReplyLimits {
         let share = tenants.first().map_or_else(|| budget.clone(), |tenant| budget.for_tenant(tenant));
-        ReplyLimits::new(StepwiseReservation::new(&share)).until(self.deadline)
+        ReplyLimits::new(StepwiseReservation::urgent(&share)).until(self.deadline)
     }
 
     /// Waits for the response, until the caller's timeout.

@@ -8,6 +8,8 @@ use parking_lot::Mutex;
 use crate::{Budget, Exceeded, Reservation};
 
 const STEP_BYTES: u64 = crate::budget::STEP_BYTES as u64;
+/// Enough for ten thousand alerts.
+const URGENT_BYTES_MAX: usize = 32 << 20;
 
 /// Reserves the peak memory that a request has needed so far, in whole MiB. So it seldom takes a lock, and less than a
 /// MiB is never rejected: small queries succeed regardless of other queries.
@@ -22,12 +24,28 @@ struct Steps {
     /// The size of `reservation`, to be read without the lock.
     reserved_bytes: AtomicU64,
     kept_bytes: AtomicU64,
+    /// Up to this size, other purposes cannot reject the reservation.
+    urgent_bytes: usize,
 }
 
 impl StepwiseReservation {
     pub fn new(budget: &Budget) -> StepwiseReservation {
+        StepwiseReservation::with_urgent_bytes(budget, 0)
+    }
+
+    /// For what operators need in an incident. It grows with [`Reservation::resize_urgently`], unless it is very large.
+    pub fn urgent(budget: &Budget) -> StepwiseReservation {
+        StepwiseReservation::with_urgent_bytes(budget, URGENT_BYTES_MAX)
+    }
+
+    fn with_urgent_bytes(budget: &Budget, urgent_bytes: usize) -> StepwiseReservation {
         let reservation = Mutex::new(budget.reservation());
-        StepwiseReservation(Arc::new(Steps { reservation, reserved_bytes: 0.into(), kept_bytes: 0.into() }))
+        StepwiseReservation(Arc::new(Steps {
+            reservation,
+            reserved_bytes: 0.into(),
+            kept_bytes: 0.into(),
+            urgent_bytes,
+        }))
     }
 
     /// Reserves `bytes` in addition to the bytes that are kept.
@@ -45,7 +63,7 @@ impl StepwiseReservation {
 
     /// Another empty reservation for the same request.
     pub fn sibling(&self) -> StepwiseReservation {
-        StepwiseReservation::new(&self.budget())
+        StepwiseReservation::with_urgent_bytes(&self.budget(), self.0.urgent_bytes)
     }
 
     pub fn budget(&self) -> Budget {
@@ -55,8 +73,12 @@ impl StepwiseReservation {
     #[cold]
     fn reserve(&self, wanted: u64) -> Result<(), Exceeded> {
         let mut reservation = self.0.reservation.lock();
-        let more = usize::try_from(wanted).unwrap_or(usize::MAX).saturating_sub(reservation.bytes());
-        reservation.grow(more)?;
+        let bytes = usize::try_from(wanted).unwrap_or(usize::MAX).max(reservation.bytes());
+        if bytes <= self.0.urgent_bytes {
+            reservation.resize_urgently(bytes)?;
+        } else {
+            reservation.resize(bytes)?;
+        }
         self.0.reserved_bytes.fetch_max(wanted, Ordering::Relaxed);
         Ok(())
     }
@@ -65,7 +87,17 @@ impl StepwiseReservation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::MemoryPurpose;
+    use crate::{Memory, MemoryPlan, MemoryPurpose, MemoryRole};
+
+    #[test]
+    fn a_process_that_sheds_queries_still_admits_urgent_lists() {
+        let memory = Memory::measured_by(MemoryPlan::new(Some(1000 << 20), MemoryRole::All), || 990 << 20);
+        let budget = memory.budget(MemoryPurpose::Queries);
+        assert!(matches!(StepwiseReservation::new(&budget).keep(8 * STEP_BYTES), Err(Exceeded::Process { .. })));
+        let list = StepwiseReservation::urgent(&budget).sibling();
+        list.keep(8 * STEP_BYTES).unwrap();
+        assert!(matches!(list.keep(URGENT_BYTES_MAX as u64), Err(Exceeded::Process { .. })));
+    }
 
     #[test]
     fn a_full_budget_rejects_large_queries_but_no_small_ones() {

@@ -439,7 +439,7 @@ impl Api {
 
     /// The limits for the replies of scrapers and rulers to one request.
     fn reply_limits(&self, caller: &Caller) -> role_api::ReplyLimits {
-        role_api::ReplyLimits::new(self.reservation(caller))
+        role_api::ReplyLimits::new(engine::Reservation::urgent(&self.evaluator.memory_of(caller.account())))
     }
 
     async fn compute<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {

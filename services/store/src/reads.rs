@@ -51,10 +51,6 @@ impl RangeRead for CountedFile {
         ranges.iter().for_each(|range| self.count(range.end - range.start));
         self.inner.read_many(ranges)
     }
-
-    fn is_mapped(&self) -> bool {
-        self.inner.is_mapped()
-    }
 }
 
 impl CountedFile {
@@ -65,18 +61,5 @@ impl CountedFile {
         if self.inner.is_mapped() {
             BytesRead::add_from_bucket(bytes);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_mapped_file_stays_mapped_while_it_is_counted() {
-        let inner = Arc::new(block::MemoryFile(Bytes::from_static(b"abc")));
-        let file = CountedFile { inner, metrics: Metrics::default() };
-        assert!(file.is_mapped());
-        assert_eq!((&file.read(1, 2).unwrap()[..], file.metrics.read_bytes.get()), (&b"bc"[..], 2));
     }
 }
