@@ -365,6 +365,13 @@ impl<P: Payload> Writer<P> {
         effects
     }
 
+    /// Lets the next tick resend a batch that a replica has deferred.
+    pub fn on_deferred(&mut self, group: GroupId, seq: u64) {
+        if let Some(flight) = self.groups.get_mut(&group).and_then(|out| out.flights.get_mut(&seq)) {
+            flight.resend_at = TimestampMs::MIN;
+        }
+    }
+
     /// Resends batches whose replies are overdue, and ends requests that have passed their deadline.
     pub fn tick(&mut self, now: TimestampMs) -> Vec<Effect<P>> {
         let mut effects = Vec::new();

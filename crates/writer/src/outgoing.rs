@@ -540,6 +540,9 @@ impl Inner {
         let needed = entry.newest().members.len() + 1 - acks_needed(entry);
         match reply {
             PushReply::Limited { ids, why } => {
+                if ids.is_empty() {
+                    self.core.on_deferred(key.0, key.1);
+                }
                 !self.limit_replies.entry(key).or_default().on_limited(from, ids, why, needed)
             }
             PushReply::Ok(_) if needed > 1 => {

@@ -378,6 +378,7 @@ impl Ingester {
     pub(crate) fn expect_missed_batch(&self) {
         self.pulls.has_missed.store(true, Ordering::Relaxed);
         self.pull_soon();
+        self.pulls.hurry.notify_waiters();
     }
 
     /// Pulls until the peer has no more records, a call fails, or the maximum number of rounds is reached.

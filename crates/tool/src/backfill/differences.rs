@@ -54,7 +54,8 @@ impl Differences {
         writeln!(
             console.out,
             "{}: {} recorded samples differ from what the rule gives now, from {from} to {to}.\n  \
-             To replace them, delete that time with the same tenant and credentials, and run backfill again. \
+             To replace them, delete that time with the same credentials, and run backfill again. \
+             With tenants, add the tenant's token or X-Scope-OrgID, also for the default tenant. \
              Only results of the given rules come back, and only where their sources are still stored.\n    \
              curl -g -X POST '{}'",
             rule.name,

@@ -104,3 +104,19 @@ async fn acknowledged_samples_are_on_two_members_whatever_fails() {
     // Otherwise there are too many or too few faults.
     assert!(acked > 800 && rejected > 100, "{acked} acknowledged, {rejected} refused");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_deferred_batch_is_sent_again_at_the_next_tick() {
+    let fixture = Fixture::new(1, 3, Limits::default());
+    let deferral = PushReply::Limited { ids: Vec::new(), why: String::new() };
+    (1..3).for_each(|node| fixture.nodes.set(node, Mode::Says(deferral.clone())));
+    let began = tokio::time::Instant::now();
+    let pulled = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        (1..3).for_each(|node| fixture.nodes.set(node, Mode::Well));
+    };
+    let samples = Samples(vec![(1, NOW.0)]);
+    let (written, ()) = tokio::join!(fixture.write(&samples), pulled);
+    assert_eq!(written.unwrap().stored_samples, 1);
+    assert!((100..500).contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
+}
