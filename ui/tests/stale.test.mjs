@@ -162,8 +162,8 @@ check('the title of a hidden Alerts page counts a new alert', async (page, narth
   });
 });
 
-check('a badge does not claim that nothing fires while a ruler does not respond', async (page, { url }) => {
-  const json = { status: 'success', data: { firing: 0, groups: [] }, warnings: ['ruler-1 has not responded'] };
+check('a badge shows no count while a ruler does not respond', async (page, { url }) => {
+  const json = { status: 'success', data: { firing: 1, groups: [] }, warnings: ['ruler-1 has not responded'] };
   await page.route(/api\/v1\/(alerts|rules)\b/, (route) => route.fulfill({ json }));
   await page.goto(`${url}flags`);
   const badge = page.getByRole('link', { name: 'Alerts ?' });

@@ -21,9 +21,9 @@ export const badgeCounts = new Observable<Partial<Record<Counted, Count>>>({});
 /** The area whose open page has loaded the count itself. */
 let countedByPage: { area: Counted; count: Count } | undefined;
 
-/** A warning means that a ruler or scraper has not responded. A missing badge would then claim that all is well. */
+/** A warning means that a ruler or scraper has not responded. The count may then be too low. */
 function unlessPartial(count: number, warnings: string[]): Count {
-  return !count && warnings.length ? '?' : count;
+  return warnings.length ? '?' : count;
 }
 
 function setCount(area: Counted, count: Count): void {
