@@ -75,7 +75,8 @@ impl AdmissionTurns {
             return false;
         };
         let turn = pulled.iter().fold(*since, |at, _| at + TURN);
-        pulled.iter().all(|pulled| pulled.is_some_and(|at| at >= turn))
+        // A pull from a member that hangs fails only after the writer's deadline.
+        now >= turn + TURN || pulled.iter().all(|pulled| pulled.is_some_and(|at| at >= turn))
     }
 
     pub(super) fn record_admitted(&mut self, tenant: &TenantId, count: u64) {
@@ -102,6 +103,15 @@ impl AdmissionTurns {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_gets_its_turn_even_if_pulls_from_an_earlier_one_hang() {
+        let mut turns = AdmissionTurns::default();
+        let batch = BatchKey { writer: 1, seq: 1 };
+        for (pulled_ms, ms, expected) in [(0, 0, false), (0, 3999, false), (2000, 2000, true), (0, 4000, true)] {
+            assert_eq!(turns.has_turn(batch, &[Some(TimestampMs(pulled_ms))], TimestampMs(ms)), expected, "at {ms}");
+        }
+    }
 
     #[test]
     fn admitted_series_use_up_the_allowance_until_the_peers_have_pulled_them() {

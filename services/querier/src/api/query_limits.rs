@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evaluator::QueryCharge;
-use model::{DurationMs, TenantId, TimeRange};
+use model::{DurationMs, Matcher, TenantId, TimeRange};
 use promql::ast::Expr;
 use promql_engine::{QueryError, QueryParams};
 use tenant_access::Caller;
@@ -83,7 +83,11 @@ impl QueryLimits {
         }
         let lookback = DurationMs(params.lookback.0.saturating_sub(api.options.lookback.0).max(1));
         let params = QueryParams { lookback, memory: api.reservation(caller), ..params.clone() };
-        let expr = expr.clone();
+        let mut expr = expr.clone();
+        // The planner merges equal selectors whose ranges overlap, which would count their offsets.
+        for (number, selector) in expr.selectors_mut().into_iter().enumerate() {
+            selector.matchers.push(Matcher::equal("__selector__", &number.to_string()));
+        }
         let ranges = move || {
             promql_engine::plan(&expr, params).map(|plan| Vec::from_iter(plan.leaves().iter().map(|leaf| leaf.range)))
         };

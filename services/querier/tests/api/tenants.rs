@@ -620,6 +620,8 @@ async fn the_range_of_a_query_includes_its_windows_and_subqueries() {
         ("query_range?start=0&end=3000&step=60&query=rate(x[11m])", true),
         ("query?time=0&query=x[1h]", false),
         ("query?time=0&query=x + x offset 1w", false),
+        ("query?time=0&query=rate(x[1h]) / rate(x[1h] offset 1h)", false),
+        ("query_range?start=0&end=3600&step=60&query=x - x offset 5m", false),
         ("query?time=0&query=x + sum_over_time(x[61m])", true),
         ("query?time=0&query=max_over_time(rate(x[20m])[30m:1m])", false),
         ("query?time=0&query=max_over_time(rate(x[40m])[30m:1m])", true),

@@ -211,7 +211,7 @@ impl QueryGate {
 
     fn record_overload(&self, queue: &mut Queue) {
         // A tenant that waits for its own limit shows no overload of the node.
-        if queue.started_max.is_some_and(|max| max < self.limits.busy_max() as u64) {
+        if queue.started_max.is_some_and(|max| queue.started.len() as u64 + 1 >= max) {
             return;
         }
         if queue.overloaded_since.get_or_insert_with(Instant::now).elapsed() >= REPORT_AFTER {
