@@ -243,7 +243,7 @@ check(
   'three badges keep the navigation on one line',
   async (page, { url }) => {
     const responses = {
-      alerts: { alerts: Array(40).fill({ state: 'firing' }) },
+      'alerts?only=count': { firing: 40 },
       query: { resultType: 'vector', result: [{ metric: {}, value: [0, '10'] }] },
       'targets?*': { activeTargets: Array(10).fill({}) },
       'status/senders': { sites: Array(10).fill({ state: 'silent' }), connections: [] },
