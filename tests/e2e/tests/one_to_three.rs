@@ -108,7 +108,8 @@ impl Site {
 
     fn write_and_delete(&self) -> Result<()> {
         self.cluster.write(OLD, &[Series::new("deleted", &[]).with_sample(now_ms() - 1000, 1.0)])?;
-        self.cluster.post(OLD, "/api/v1/admin/tsdb/delete_series?match[]=deleted").map(drop)
+        let mut client = self.client(OLD).with_header("X-Scope-OrgID", "anonymous");
+        client.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "deleted")])?.success("delete").map(drop)
     }
 
     /// The files of the single process, with hashes.
