@@ -106,9 +106,9 @@ impl Site {
         Ok(())
     }
 
-    fn write_and_delete(&self) -> Result<()> {
+    fn write_and_delete(&self, default_tenant: &str) -> Result<()> {
         self.cluster.write(OLD, &[Series::new("deleted", &[]).with_sample(now_ms() - 1000, 1.0)])?;
-        let mut client = self.client(OLD).with_header("X-Scope-OrgID", "anonymous");
+        let mut client = self.client(OLD).with_header("X-Scope-OrgID", default_tenant);
         client.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "deleted")])?.success("delete").map(drop)
     }
 
@@ -266,7 +266,7 @@ fn samples_deletions_and_alerts_last_from_one_released_process_to_six_nodes() ->
     let mut site = Site::new(folder.path(), &[])?;
     released.unpack_data(&folder.path().join(OLD))?;
     site.start_alone(&released.binary()?)?;
-    site.write_and_delete()?;
+    site.write_and_delete("anonymous")?;
     let starts = raise_alerts(&mut site.client(OLD), 2)?;
     let responses = released.responses()?;
     // The head of the single process spans the recorded times and the present, and lists all its labels for both.
@@ -336,7 +336,7 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
     let s3 = MockS3::start()?;
     site.cluster.bucket_config = s3.config("");
     site.start_alone(&binary()?)?;
-    site.write_and_delete()?;
+    site.write_and_delete("main")?;
     let of_tenant = |site: &Site, name| site.client(name).with_header("X-Scope-OrgID", "team-a");
     let starts = [raise_alerts(&mut site.client(OLD), 2)?, raise_alerts(&mut of_tenant(&site, OLD), 1)?];
     let own = format!("closed/{}/", site.predecessor()?);
