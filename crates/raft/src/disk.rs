@@ -4,7 +4,7 @@
 //! when it contains the voter's id. So a `db/` without its files is corrupt, never a new directory: a voter must not
 //! forget its votes. The column family `meta` has the format, the voter's id, the vote, the committed and purged log
 //! ids, and the newest snapshot. The column family `log` has the entries by index, in big-endian order.
-//! `synced` tells up to where writes are durable: see [`SyncMark`].
+//! `synced` records which writes are durable: see [`SyncMark`].
 //!
 //! The version of RocksDB depends on the host that builds the binary. Each C function that this file reaches must be in
 //! `tools/build/rocksdb-functions.txt`, against which `tools/build/rocksdb.sh` checks a distribution's library.

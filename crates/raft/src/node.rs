@@ -47,7 +47,7 @@ const ELECTION_MS: std::ops::Range<u64> = 2000..4000;
 /// Otherwise followers that receive its heartbeats, but cannot respond to them, would never elect another leader.
 const SILENCE_MS: u64 = 2 * ELECTION_MS.end;
 
-/// Time to send and install a whole snapshot. The call gets three quarters of it: 256 KiB a second for the largest.
+/// Time to send and install a whole snapshot. The call gets three quarters of it: 273 KiB a second for the largest.
 /// Pings detect a dead peer sooner.
 pub(crate) const SNAPSHOT_TIMEOUT_MS: u64 = 480_000;
 

@@ -1,9 +1,8 @@
 //! The file `synced` of a Raft directory.
 //!
-//! It has three numbers of 8 bytes, little-endian: a sequence number of RocksDB up to which writes are durable, and the
-//! `mtime` and `ctime` of `db/CURRENT` in nanoseconds. RocksDB replaces that file whenever it opens the database for
-//! writing, and never changes it. So another `mtime` shows that the mark is outdated, as after a rollback, and another
-//! `ctime` that the directory may be a copy.
+//! It has two numbers of 8 bytes, little-endian: a sequence number of RocksDB up to which writes are durable, and the
+//! `mtime` of `db/CURRENT` in nanoseconds. RocksDB replaces that file whenever it opens the database for writing, and
+//! never changes it. So another `mtime` shows that the mark is outdated, as after a rollback.
 
 use std::fs::{self, File};
 use std::io;
@@ -24,20 +23,19 @@ pub(crate) struct Synced {
 impl SyncMark {
     /// `None` if the mark is missing, incomplete or outdated.
     pub(crate) fn read(dir: &Path) -> io::Result<Option<Synced>> {
-        let (bytes, [mtime, ctime]) = match fs::read(dir.join(NAME)).and_then(|bytes| Ok((bytes, times(dir)?))) {
+        let (bytes, opened) = match fs::read(dir.join(NAME)).and_then(|bytes| Ok((bytes, opened_at(dir)?))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read?,
         };
-        let &[sequence, marked_mtime, marked_ctime] = bytes.as_chunks().0 else { return Ok(None) };
-        let synced = Synced { sequence: u64::from_le_bytes(sequence), is_original: marked_ctime == ctime };
-        Ok((marked_mtime == mtime).then_some(synced))
+        let &[sequence, marked] = bytes.as_chunks().0 else { return Ok(None) };
+        let synced = Synced { sequence: u64::from_le_bytes(sequence), is_original: is_original(dir)? };
+        Ok((marked == opened).then_some(synced))
     }
 
     /// The database must be open.
     pub(crate) fn create(dir: &Path, sequence: u64) -> io::Result<SyncMark> {
-        let [mtime, ctime] = times(dir)?;
         let file = File::options().write(true).create(true).truncate(false).open(dir.join(NAME))?;
-        file.write_all_at([sequence.to_le_bytes(), mtime, ctime].as_flattened(), 0)?;
+        file.write_all_at([sequence.to_le_bytes(), opened_at(dir)?].as_flattened(), 0)?;
         file.sync_all()?;
         File::open(dir)?.sync_all()?;
         Ok(SyncMark(file))
@@ -49,8 +47,20 @@ impl SyncMark {
     }
 }
 
-fn times(dir: &Path) -> io::Result<[[u8; 8]; 2]> {
+fn opened_at(dir: &Path) -> io::Result<[u8; 8]> {
     let current = fs::metadata(dir.join("db/CURRENT"))?;
-    let times = [(current.mtime(), current.mtime_nsec()), (current.ctime(), current.ctime_nsec())];
-    Ok(times.map(|(seconds, nanos)| seconds.wrapping_mul(1_000_000_000).wrapping_add(nanos).to_le_bytes()))
+    Ok(current.mtime().wrapping_mul(1_000_000_000).wrapping_add(current.mtime_nsec()).to_le_bytes())
+}
+
+/// Whether neither the mark nor a write-ahead log is a copy. A write gives a file the same `mtime` and `ctime`, but a copy
+/// can keep only the `mtime`. If it keeps neither, the mark is outdated.
+fn is_original(dir: &Path) -> io::Result<bool> {
+    let mut files = vec![fs::metadata(dir.join(NAME))?];
+    for entry in fs::read_dir(dir.join("db"))? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "log") {
+            files.push(fs::metadata(path)?);
+        }
+    }
+    Ok(files.iter().all(|file| (file.mtime(), file.mtime_nsec()) == (file.ctime(), file.ctime_nsec())))
 }

@@ -145,14 +145,17 @@ fn a_cut_is_corruption_only_in_records_that_were_synced() {
 
 #[test]
 fn a_copy_that_has_read_the_log_before_the_mark_opens() {
-    let (dir, wal) = partly_synced();
-    File::options().write(true).open(wal).unwrap().set_len(50 * 132).unwrap();
-    // As `cp -a` leaves it, in another folder or over the original. The clock of files is coarse.
-    let current = File::open(dir.path().join("raft/db/CURRENT")).unwrap();
-    while SyncMark::read(&dir.path().join("raft")).unwrap().unwrap().is_original {
-        current.set_modified(current.metadata().unwrap().modified().unwrap()).unwrap();
+    // `cp -a` writes all files. Over the original, `rsync -a` writes only those that differ.
+    for copied in [[true, true], [true, false], [false, true]] {
+        let (dir, wal) = partly_synced();
+        File::options().write(true).open(&wal).unwrap().set_len(50 * 132).unwrap();
+        for (path, _) in [wal, dir.path().join("raft/synced")].iter().zip(copied).filter(|(_, is_copied)| *is_copied) {
+            let file = File::open(path).unwrap();
+            file.set_modified(file.metadata().unwrap().modified().unwrap() - std::time::Duration::from_secs(1))
+                .unwrap();
+        }
+        check_entries(&dir, Some(50));
     }
-    check_entries(&dir, Some(50));
 }
 
 #[test]

@@ -27,6 +27,8 @@ struct NetworkState {
     cut: BTreeSet<String>,
     /// The time that entries need to reach a peer.
     append_delay: Duration,
+    /// The time that the last snapshot was given.
+    snapshot_timeout: Duration,
 }
 
 /// The transport of one node.
@@ -46,7 +48,10 @@ impl RaftTransport for FakeTransport {
         self.network.calls.send_modify(|calls| {
             calls.insert((self.own.clone(), call.as_str()));
         });
-        let state = self.network.state.lock().unwrap();
+        let mut state = self.network.state.lock().unwrap();
+        if call == RaftCallKind::FullSnapshot {
+            state.snapshot_timeout = timeout;
+        }
         let cut = state.cut.contains(&self.own) || state.cut.contains(&peer.address);
         let node = state.nodes.get(&peer.address).filter(|_| !cut).cloned();
         let peer = peer.clone();
@@ -423,6 +428,8 @@ async fn a_voter_that_was_cut_off_raises_no_term_and_catches_up() {
     let installed = move |m: &openraft::RaftMetrics<TypeConfig>| m.snapshot.is_some_and(|id| id.index == last);
     let wait = async move { raft.wait(Some(PATIENCE)).metrics(installed, "the snapshot").await.unwrap() };
     disconnected.on_own_threads(wait).await.unwrap();
+    let seconds = three.network.state.lock().unwrap().snapshot_timeout.as_secs() as usize;
+    assert!(seconds * (300 << 10) > crate::grpc::SNAPSHOT_BYTES_MAX, "the largest snapshot arrives at 300 KiB/s");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
