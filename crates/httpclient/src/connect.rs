@@ -1,7 +1,7 @@
 //! Opens connections: directly or through a proxy, with or without TLS.
 
 use std::error::Error;
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -41,7 +41,9 @@ const KEEP_ALIVE_PROBES: u32 = 9;
 /// What the kernel takes before it can send it. By default that is megabytes, so an upload over a slow link would seem to
 /// stall while they are sent, and pings would wait behind them.
 #[cfg(target_os = "linux")]
-const UNSENT_BYTES_MAX: u32 = 128 << 10;
+const UNSENT_BYTES_MAX: u32 = 32 << 10;
+/// The same for TLS: one record.
+const UNSENT_TLS_BYTES_MAX: usize = 16 << 10;
 
 /// Maximum length of a response to `CONNECT`.
 const CONNECT_RESPONSE_BYTES_MAX: usize = 16 << 10;
@@ -189,7 +191,9 @@ impl Connector {
             Some(name) => name.clone(),
             None => ServerName::try_from(target.host().unwrap_or_default().trim_matches(['[', ']']).to_owned())?,
         };
-        tls.connector.connect(name, stream).await.map_err(ConnectError::Handshake)
+        let mut stream = tls.connector.connect(name, stream).await.map_err(ConnectError::Handshake)?;
+        stream.get_mut().1.set_buffer_limit(Some(UNSENT_TLS_BYTES_MAX));
+        Ok(stream)
     }
 
     async fn tunnel(&self, stream: &mut Stream, proxy: &Uri, target: &Uri) -> Result<(), ConnectError> {
@@ -336,12 +340,21 @@ impl AsyncRead for CleanedStream {
 
 impl AsyncWrite for CleanedStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(self: Pin<&mut Self>, cx: &mut Context<'_>, slices: &[IoSlice]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if bytes.starts_with(b"PRI * HTTP/2.0\r\n") {
+        if slices.first().is_some_and(|first| first.starts_with(b"PRI * HTTP/2.0\r\n")) {
             this.status_line = StatusLine::Never;
         }
         this.status_line.begin();
-        Pin::new(&mut this.stream).poll_write(cx, bytes)
+        Pin::new(&mut this.stream).poll_write_vectored(cx, slices)
+    }
+
+    /// Otherwise hyper copies bodies into a buffer of its own, which hides the progress of an upload.
+    fn is_write_vectored(&self) -> bool {
+        true
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -416,12 +429,16 @@ fn or_end(read: Poll<io::Result<()>>) -> Poll<io::Result<()>> {
 
 impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(self: Pin<&mut Self>, cx: &mut Context<'_>, slices: &[IoSlice]) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Stream::Plain(s) => Pin::new(s).poll_write(cx, bytes),
-            Stream::Tls(s) => Pin::new(s).poll_write(cx, bytes),
-            Stream::Nested(s) => Pin::new(s).poll_write(cx, bytes),
-            Stream::Forwarded(s) => Pin::new(s.as_mut()).poll_write(cx, bytes),
-            Stream::Unix(s) => Pin::new(s).poll_write(cx, bytes),
+            Stream::Plain(s) => Pin::new(s).poll_write_vectored(cx, slices),
+            Stream::Tls(s) => Pin::new(s).poll_write_vectored(cx, slices),
+            Stream::Nested(s) => Pin::new(s).poll_write_vectored(cx, slices),
+            Stream::Forwarded(s) => Pin::new(s.as_mut()).poll_write_vectored(cx, slices),
+            Stream::Unix(s) => Pin::new(s).poll_write_vectored(cx, slices),
         }
     }
 

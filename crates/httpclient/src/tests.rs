@@ -17,6 +17,8 @@ use tokio_rustls::TlsAcceptor;
 use crate::{Client, EnvironmentProxy};
 
 mod http2;
+#[cfg(target_os = "linux")]
+mod uploads;
 
 /// Starts a server on 127.0.0.1 that handles one request per connection. A URL after `?` is the target of a redirect.
 /// Without one, the response contains the head of the request. The server closes connections without ending TLS.

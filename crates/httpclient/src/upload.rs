@@ -7,13 +7,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use hyper::body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
-
-/// A connection takes a body in frames of this size. Each one counts as progress.
-const FRAME_BYTES_MAX: usize = 64 << 10;
 
 /// When a transfer last made progress. Clones share it.
 #[derive(Clone, Debug)]
@@ -63,17 +60,34 @@ impl RequestBody {
     }
 }
 
+/// A piece of a body. hyper advances it when the socket has taken bytes, which counts as progress.
+pub struct BodyPiece {
+    bytes: Bytes,
+    progress: Option<Progress>,
+}
+
+impl Buf for BodyPiece {
+    fn remaining(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    fn advance(&mut self, count: usize) {
+        self.progress.iter().for_each(Progress::note);
+        self.bytes.advance(count);
+    }
+}
+
 impl Body for RequestBody {
-    type Data = Bytes;
+    type Data = BodyPiece;
     type Error = Infallible;
 
-    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        self.progress.iter().for_each(Progress::note);
-        let frame = match self.pieces.front_mut() {
-            Some(piece) if piece.len() > FRAME_BYTES_MAX => Some(piece.split_to(FRAME_BYTES_MAX)),
-            _ => self.pieces.pop_front(),
-        };
-        Poll::Ready(frame.map(|bytes| Ok(Frame::data(bytes))))
+    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<BodyPiece>, Infallible>>> {
+        let piece = self.pieces.pop_front().map(|bytes| BodyPiece { bytes, progress: self.progress.clone() });
+        Poll::Ready(piece.map(|piece| Ok(Frame::data(piece))))
     }
 
     fn is_end_stream(&self) -> bool {
