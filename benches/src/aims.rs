@@ -1,9 +1,9 @@
 //! The aims that `--check` checks: ratios to a peer in the same run, and bounds for figures of Narthex alone.
 
 use crate::phases::{
-    ALL_PANELS, BACKUP_COPIES, CANCELLED, CPU_GROWTH, CPU_OF_MANY, CPU_OF_RULES, CPU_WITH_RULES, CPU_WITH_TENANTS,
-    DIFFERENT_PANELS, EXPORT_RATE, FAILED_WRITES, FILL_RATE, FILLED, IMPORT_CPU, MEMORY_GROWTH, MEMORY_OF_MANY,
-    MEMORY_OF_MILLION, MEMORY_OF_YEAR, Phase, WRITER, WRITER_OF_TWO, kubernetes,
+    ALL_PANELS, BACKUP_COPIES, CANCELLED, CPU_GROWTH, CPU_OF_MANY, CPU_OF_ROUTING, CPU_OF_RULES, CPU_WITH_RULES,
+    CPU_WITH_TENANTS, DIFFERENT_PANELS, EXPORT_RATE, FAILED_WRITES, FILL_RATE, FILLED, IMPORT_CPU, MEMORY_GROWTH,
+    MEMORY_OF_MANY, MEMORY_OF_MILLION, MEMORY_OF_YEAR, Phase, WRITER, WRITER_OF_TWO, kubernetes,
 };
 use crate::report::Report;
 use crate::system::{Kind, System};
@@ -66,6 +66,7 @@ const AIMS: [Aim; 55] = [
     tenants(CPU_WITH_TENANTS, 1.03),
     tenants(CPU_WITH_RULES, 1.1),
     tenants(CPU_OF_MANY, 1.3),
+    tenants(CPU_OF_ROUTING, 1.5),
     tenants(MEMORY_OF_MANY, 1.3),
     moving(IMPORT_CPU, Bound::AtMost(1.0 / 3.0)),
     moving(EXPORT_RATE, Bound::AtLeast(10e6)),

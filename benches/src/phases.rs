@@ -49,7 +49,7 @@ pub(crate) use promql::CANCELLED;
 pub(crate) use recent::{CACHE_HIT, SMALL_QUERY};
 pub(crate) use rules::{CPU as CPU_OF_RULES, INTERVAL_S as RULES_INTERVAL_S};
 pub(crate) use sizes::CPU_GROWTH;
-pub(crate) use tenants::{CPU_OF_MANY, CPU_WITH_RULES, CPU_WITH_TENANTS, MEMORY_OF_MANY};
+pub(crate) use tenants::{CPU_OF_MANY, CPU_OF_ROUTING, CPU_WITH_RULES, CPU_WITH_TENANTS, MEMORY_OF_MANY};
 
 /// The time between two samples of a series in all phases except scraping.
 pub const STEP_MS: i64 = 15_000;

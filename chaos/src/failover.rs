@@ -80,6 +80,8 @@ pub struct Scenario {
     pub layout: Layout,
     pub scrape_interval_ms: i64,
     pub query_offset_ms: i64,
+    /// Whether the sender also routes series to a team, which has its own alerts over them.
+    pub has_team: bool,
     pub steps: Vec<Step>,
 }
 
@@ -113,6 +115,7 @@ impl Scenario {
             layout,
             scrape_interval_ms: [15_000, 30_000, 60_000][third(seed / 2)],
             query_offset_ms: [0, 60_000, 300_000][third(seed / 2 + seed / 6)],
+            has_team: seed % 4 >= 2,
             steps,
         }
     }

@@ -8,7 +8,8 @@ use rig::process;
 fn perform() -> Result<History> {
     let steps = [(Fault::Kill, 1), (Fault::Freeze, 2), (Fault::LeaderWithoutIngesters, 3)];
     let steps = steps.map(|(fault, zone)| Step { fault, zone, role: None }).into();
-    let scenario = Scenario { layout: Layout::AllInOne, scrape_interval_ms: 10_000, query_offset_ms: 0, steps };
+    let scenario =
+        Scenario { layout: Layout::AllInOne, scrape_interval_ms: 10_000, query_offset_ms: 0, has_team: true, steps };
     scenario.perform(&std::path::absolute(process::binary()?)?, tempfile::tempdir()?.path())
 }
 

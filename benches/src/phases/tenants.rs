@@ -1,5 +1,7 @@
 //! The cost of tenants. Five processes get equal requests in turns, so that a change in the machine's speed hits all.
 
+mod routing;
+
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
@@ -14,6 +16,7 @@ use crate::report::{Report, Unit};
 use crate::response::{parse, seconds};
 use crate::system::{Kind, Purpose, System};
 use crate::wire::Batch;
+pub(crate) use routing::CPU_OF_ROUTING;
 
 pub(crate) const CPU_WITH_TENANTS: &str = "CPU per sample, one tenant to none";
 pub(crate) const CPU_OF_MANY: &str = "CPU per sample, many tenants to one";
@@ -127,6 +130,9 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     if system.kind != Kind::Narthex {
         return Ok(());
     }
+    // An older binary rejects `route_by`.
+    let routed = routing::measure(bench, run, system, report);
+    report.attempt("routing", routed);
     let fleet = bench.fleet(bench.scale.tenants);
     let steps = bench.scale.tenants_steps;
     let start = |mode: Mode| {

@@ -30,6 +30,9 @@ struct Arguments {
     /// Performs only the faults of these kinds.
     #[arg(long, value_delimiter = ',')]
     faults: Option<Vec<Fault>>,
+    /// Leaves out the routed team, which releases before 0.10 do not support.
+    #[arg(long)]
+    no_team: bool,
     /// The binary under test; otherwise `NARTHEX_BIN`, or `narthex` beside this program.
     #[arg(long)]
     program: Option<PathBuf>,
@@ -53,6 +56,7 @@ fn run_seed(arguments: &Arguments, binary: &Path, work: &Path, seed: u64) -> Res
     let folder = seeds::empty_folder(work, seed)?;
     let mut scenario = Scenario::from_seed(seed);
     scenario.layout = arguments.layout.unwrap_or(scenario.layout);
+    scenario.has_team &= !arguments.no_team;
     scenario.steps.retain(|step| arguments.faults.as_ref().is_none_or(|faults| faults.contains(&step.fault)));
     let history = scenario.perform(binary, &folder).with_context(|| format!("logs: {}", folder.display()))?;
     let violations = history.violations();

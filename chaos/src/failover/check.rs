@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rig::api::Points;
 
-use super::workload::TARGETS;
+use super::workload::{TARGETS, TEAM_ALERTS};
 use super::{EVALUATION_INTERVAL_MS, FAULT_DURATION, Fault, Scenario};
 use crate::random::history::Notification;
 
@@ -63,6 +63,7 @@ impl History {
             ),
             ("false notifications", self.unmatched(&self.subject, &self.reference, 0)),
             ("wrong steady alerts", self.unsteady_alerts()),
+            ("missing alerts of the team", self.missing_team_alerts()),
             ("false alerts about Narthex", self.false_own_alerts()),
         ];
         let describe = |(name, found): (&str, Vec<String>)| {
@@ -89,6 +90,16 @@ impl History {
 
     fn is_checked(&self, at_ms: i64) -> bool {
         (self.began_ms..self.ended_ms).contains(&at_ms)
+    }
+
+    /// Without any, the comparison of the sides says nothing about the team.
+    fn missing_team_alerts(&self) -> Vec<String> {
+        let has_fired = |name: &str| self.subject.notifications.iter().any(|one| one.name == name);
+        TEAM_ALERTS
+            .iter()
+            .filter(|(name, _)| self.scenario.has_team && !has_fired(name))
+            .map(|(name, _)| (*name).to_owned())
+            .collect()
     }
 
     /// No fault loses samples, and a broken link between scrapers ends before it is sent as an alert.

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use harness::{Client, now_ms};
-use rig::api;
 use rig::write::{self, Series};
+use rig::{api, operator};
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
 use super::{EVALUATION_INTERVAL_MS, Scenario};
 use crate::random::history::Notification;
@@ -19,6 +20,10 @@ use crate::serve::{Reply, Request, Server};
 /// So many that each scraper has a tick in every second or two.
 pub(super) const TARGETS: i64 = 60;
 const PUSHED_SERIES: i64 = 6;
+/// The names and expressions of the team's alerts. The team has no `up` and no `ha_pairs` of its own.
+pub(super) const TEAM_ALERTS: [(&str, &str); 2] =
+    [("TeamBroken", "routed_broken == 1"), ("TeamBrokenWithoutSite", "max by (device) (routed_broken) == 1")];
+const ROUTING_TOKEN: &str = "router";
 const PUSH_INTERVAL: Duration = Duration::from_secs(5);
 /// The sender tries the next node after this time, as a load balancer would.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,7 +61,9 @@ impl Workload {
         let rule_file = folder.join("rules.yml");
         std::fs::write(&rule_file, rules(scenario.scrape_interval_ms).to_string()).context("write rules.yml")?;
         let tenants_file = folder.join("tenants.yml");
-        std::fs::write(&tenants_file, "defaults: {ha_pairs: {enabled: true}}").context("write tenants.yml")?;
+        let tenants =
+            if scenario.has_team { with_team(folder)? } else { json!({"defaults": {"ha_pairs": {"enabled": true}}}) };
+        std::fs::write(&tenants_file, tenants.to_string()).context("write tenants.yml")?;
         let shared = Arc::new(Shared {
             scenario: scenario.clone(),
             notifications: Mutex::default(),
@@ -112,15 +119,26 @@ impl Workload {
         spawn(move || {
             while let Some(shared) = shared.upgrade() {
                 let sample = |name, device: i64, value| {
-                    let labels = [("__replica__", replica), ("cluster", "edge"), ("device", &device.to_string())];
+                    let namespace = if name == "routed_broken" { "shop" } else { "platform" };
+                    let labels = [
+                        ("__replica__", replica),
+                        ("cluster", "edge"),
+                        ("device", &device.to_string()),
+                        ("namespace", namespace),
+                    ];
                     Series::new(name, &labels).with_sample(now_ms(), value)
                 };
                 for device in 0..PUSHED_SERIES {
                     let broken = shared.broken(device * TARGETS / PUSHED_SERIES);
                     pending.extend([sample("up", device, 1.0), sample("pushed_broken", device, broken)]);
+                    if shared.scenario.has_team {
+                        pending.push(sample("routed_broken", device, broken));
+                    }
                 }
                 for _ in 0..addresses.len() {
-                    match write::push(&mut Client::new(&addresses[0], PUSH_TIMEOUT), &pending) {
+                    let token = shared.scenario.has_team.then_some(ROUTING_TOKEN);
+                    match write::push(&mut Client::new(&addresses[0], PUSH_TIMEOUT).with_default_token(token), &pending)
+                    {
                         Ok(()) => pending.clear(),
                         Err(_) => addresses.rotate_left(1),
                     }
@@ -228,6 +246,19 @@ fn rules(scrape_interval_ms: i64) -> Value {
     ];
     let group = |(number, rule): (usize, &Value)| json!({"name": format!("g{number}"), "rules": [rule]});
     json!({"groups": Value::from_iter(rules.iter().enumerate().map(group))})
+}
+
+/// Writes the rules of the team, and returns the tenants file.
+fn with_team(folder: &Path) -> Result<Value> {
+    let groups = TEAM_ALERTS.map(|(name, expr)| json!({"name": name, "rules": [{"alert": name, "expr": expr}]}));
+    std::fs::write(folder.join("team.yml"), json!({"groups": groups}).to_string()).context("write team.yml")?;
+    let token =
+        json!({"sha256": harness::hex(&Sha256::digest(ROUTING_TOKEN)), "rights": ["write"], "route_by": "namespace"});
+    let tenants = json!({
+        "anonymous": {"tokens": [token], "ha_pairs": {"enabled": true}},
+        "team": {"route_values": ["shop"], "rule_files": ["team.yml"]},
+    });
+    Ok(json!({"enabled": true, "operator_tokens": operator::tokens(), "tenants": tenants}))
 }
 
 fn measure_stalls(shared: &Weak<Shared>) {

@@ -56,10 +56,12 @@ pub enum Feature {
     FederatedRules = 19,
     /// The map records when other groups take the writes of a group without a quorum.
     GroupFailover = 20,
+    /// Tokens route series to other tenants. Rulers must know that to hold the alerts of those tenants.
+    WriteRouting = 21,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 19] = [
+    pub const ALL: [Feature; 20] = [
         Feature::NodeVersions,
         Feature::Rules,
         Feature::Compaction,
@@ -79,6 +81,7 @@ impl Feature {
         Feature::MoreRules,
         Feature::FederatedRules,
         Feature::GroupFailover,
+        Feature::WriteRouting,
     ];
 
     /// The name in API responses and messages.
@@ -103,6 +106,7 @@ impl Feature {
             Feature::MoreRules => "more-rules",
             Feature::FederatedRules => "federated-rules",
             Feature::GroupFailover => "group-failover",
+            Feature::WriteRouting => "write-routing",
         }
     }
 
@@ -148,7 +152,8 @@ impl Features {
         .with(Feature::FederatedRules)
         .with(Feature::Takeover)
         .with(Feature::Homes)
-        .with(Feature::GroupFailover);
+        .with(Feature::GroupFailover)
+        .with(Feature::WriteRouting);
 
     /// Features that every role relies on. The leader and a single process enable them at once, because the last release reads them.
     pub const REQUIRED: Features = Features(0)

@@ -63,7 +63,11 @@ impl ClusterMap {
                     e.text(version.as_str());
                 }
             }
-            Feature::Rules | Feature::StableTargets | Feature::MoreRules | Feature::FederatedRules => {}
+            Feature::Rules
+            | Feature::StableTargets
+            | Feature::MoreRules
+            | Feature::FederatedRules
+            | Feature::WriteRouting => {}
             Feature::Compaction | Feature::DatedDeletions => {
                 let part = || self.deletions().filter(|deletion| deletion.feature() == feature);
                 e.count(part().count());
@@ -110,7 +114,11 @@ impl ClusterMap {
     fn get_part(&mut self, feature: Feature, d: &mut Decoder<'_>) -> Result<(), DecodeError> {
         match feature {
             Feature::NodeVersions => self.versions = get_versions(d)?,
-            Feature::Rules | Feature::StableTargets | Feature::MoreRules | Feature::FederatedRules => {}
+            Feature::Rules
+            | Feature::StableTargets
+            | Feature::MoreRules
+            | Feature::FederatedRules
+            | Feature::WriteRouting => {}
             Feature::Compaction | Feature::DatedDeletions => {
                 let mut last = None;
                 for _ in 0..d.count(28)? {

@@ -18,7 +18,7 @@ use tower::{BoxError, ServiceExt};
 
 use crate::{Error, RECIPIENT_HEADER, Receiver, SERVICE, TENANT_HEADER};
 
-const STATUS_ROUTES: [&str; 2] = ["/api/v1/status/removals", "/api/v1/status/retention"];
+const STATUS_ROUTES: [&str; 3] = ["/api/v1/status/removals", "/api/v1/status/deletions", "/api/v1/status/retention"];
 const END_WAIT_ROUTE: &str = "/api/v1/admin/removals/now";
 const UPLOAD_ROUTES: [&str; 1] = ["/api/v1/upload/{*rest}"];
 const BACKUP_ROUTES: [&str; 7] = [

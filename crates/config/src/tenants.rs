@@ -4,6 +4,7 @@ mod blocked_queries;
 mod grants;
 mod inherited_lists;
 mod read;
+mod routing;
 mod series_retention;
 #[cfg(test)]
 mod tests;
@@ -19,10 +20,14 @@ pub use blocked_queries::{BlockedQuery, IncomingQuery};
 pub use grants::GrantError;
 pub use inherited_lists::OmittedDefaults;
 pub use read::{parse_next_tenants, parse_tenants};
+pub use routing::Routing;
 pub use series_retention::{SelectorError, SelectorParser, SeriesRetention};
 
 /// Names the tenant of a series in a read across tenants, and that of an alert at a shared Alertmanager.
 pub const TENANT_LABEL: &str = "__tenant_id__";
+
+/// With `record_usage`, this tenant stores the usage series of all tenants.
+pub const USAGE_TENANT: &str = "__usage__";
 
 /// The checked file. The default is that of a process without the flag.
 #[derive(Clone, Debug, Default)]
@@ -43,6 +48,9 @@ pub struct TenantsFile {
     /// The tenants, keyed by the name under which their data is stored, with `defaults` applied. A parsed file always
     /// has `anonymous`.
     pub tenants: BTreeMap<TenantId, TenantConfig>,
+    pub routing: Routing,
+    /// [`USAGE_TENANT`], if the file has `record_usage`.
+    pub usage_tenant: Option<TenantId>,
     /// Whether the operator wants multi-tenancy off although the cluster has had it on. Never set together with
     /// `enabled`.
     pub switched_off: bool,
@@ -121,6 +129,10 @@ pub struct TenantToken {
     pub name: String,
     pub sha256: [u8; 32],
     pub permissions: BTreeSet<Permission>,
+    /// The label whose value decides to which tenant a written series goes.
+    pub route_by: Option<Arc<str>>,
+    /// The stored names of further tenants that the token may query.
+    pub also_reads: BTreeSet<TenantId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

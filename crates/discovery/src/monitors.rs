@@ -63,6 +63,14 @@ pub struct MonitoringObject {
     pub wants: Contribution,
 }
 
+impl MonitoringObject {
+    /// Empty if the name has none.
+    pub fn namespace(&self) -> &str {
+        let path = self.name.split_once(' ').map_or("", |(_, path)| path);
+        path.split_once('/').map_or("", |(namespace, _)| namespace)
+    }
+}
+
 /// The jobs or rules that a monitoring object defines.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Contribution {

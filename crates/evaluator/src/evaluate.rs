@@ -89,7 +89,7 @@ pub struct Evaluator {
     tenants: Tenants,
     /// The tenants of a cross-tenant query; `None` for other queries.
     across: Option<Arc<[TenantId]>>,
-    has_owner_limit: bool,
+    sample_limit: tenancy::SampleLimit,
     running: FairSemaphore,
     /// Counts the query's jobs on the pool. Each query has its own counter.
     jobs: JobCounter,
@@ -196,7 +196,7 @@ impl Evaluator {
             running: FairSemaphore::new(limits.concurrency_max, tenants.clone()),
             tenants,
             across: None,
-            has_owner_limit: false,
+            sample_limit: tenancy::SampleLimit::Lowest,
             jobs: JobCounter::default(),
             inline: InlineBudget::default(),
             metrics: QueryMetrics::default(),

@@ -11,6 +11,7 @@ mod endpoints;
 mod merge;
 mod replica_labels;
 mod source;
+pub mod tenant_usage;
 mod view;
 
 pub use buckets::{BucketMetrics, ForeignBuckets, OpenError};

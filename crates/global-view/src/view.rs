@@ -21,7 +21,7 @@ use storage::{
 use crate::dedup::widened;
 use crate::merge::{MergeOutput, merge};
 use crate::source::{ExternalSource, Infos, ReplicatedSeries, SeriesCollector, ViewContext, ViewMemory};
-use crate::{Endpoints, ForeignBuckets, ReplicaLabels, downsampled};
+use crate::{Endpoints, ForeignBuckets, ReplicaLabels, downsampled, tenant_usage};
 
 type ViewLabelFuture = BoxFuture<'static, Result<LabelQueryResult, SelectError>>;
 
@@ -164,6 +164,24 @@ impl GlobalView {
         (!sources.is_empty() || !context.replica_labels.is_empty()).then_some(Plan { sources, context })
     }
 
+    fn usage_redirection(&self, tenant: &TenantId, matchers: &[Matcher]) -> Option<(TenantId, Matcher)> {
+        tenant_usage::redirection(&self.external.replica_labels.tenants, tenant, matchers)
+    }
+
+    fn reads_usage(&self, request: &SelectRequest) -> bool {
+        self.usage_redirection(&request.tenant, &request.matchers).is_some()
+    }
+
+    /// Redirects a query whose selectors all name usage metrics.
+    fn with_usage(&self, mut query: LabelQuery) -> LabelQuery {
+        let each = query.matcher_sets.iter().map(|matchers| self.usage_redirection(&query.tenant, matchers));
+        if let Some((store, own)) = Option::<Vec<_>>::from_iter(each).and_then(|mut all| all.pop()) {
+            query.tenant = store;
+            query.matcher_sets.iter_mut().for_each(|matchers| matchers.push(own.clone()));
+        }
+        query
+    }
+
     fn plan_select(&self, request: &SelectRequest) -> Option<Plan> {
         self.plan(&request.tenant, request.range, std::slice::from_ref(&request.matchers))
     }
@@ -247,7 +265,11 @@ impl GlobalView {
 }
 
 impl Queryable for GlobalView {
-    fn select(&self, request: SelectRequest) -> Selection {
+    fn select(&self, mut request: SelectRequest) -> Selection {
+        if let Some((store, own)) = self.usage_redirection(&request.tenant, &request.matchers) {
+            request.tenant = store;
+            request.matchers.push(own);
+        }
         let Some(mut plan) = self.plan_select(&request) else { return self.own.select(for_own(request)) };
         plan.context.sources = request.sources.clone();
         let view = self.clone();
@@ -260,6 +282,9 @@ impl Queryable for GlobalView {
     }
 
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
+        if request.selectors.iter().any(|matchers| self.usage_redirection(&request.tenant, matchers).is_some()) {
+            return ready(None).boxed();
+        }
         let plan = self.plan(&request.tenant, request.range, &request.selectors);
         let mut parts = Vec::new();
         if let Some(Plan { sources, context }) = &plan {
@@ -312,7 +337,7 @@ impl Queryable for GlobalView {
     }
 
     fn can_narrow(&self, request: &SelectRequest) -> bool {
-        self.plan_select(request).is_none() && self.own.can_narrow(request)
+        !self.reads_usage(request) && self.plan_select(request).is_none() && self.own.can_narrow(request)
     }
 
     fn cut(&self) -> Option<storage::WriteCut> {
@@ -326,6 +351,10 @@ impl Queryable for GlobalView {
     /// Reads the external sources first. Tasks do not see external series, so the selection is divided only if there
     /// are none.
     fn divide(&self, request: SelectRequest, size: SelectionSize) -> Division {
+        if self.reads_usage(&request) {
+            let reason = "another tenant stores the series of this selector";
+            return ready(DividedSelection::Whole { series: self.select(request), reason }).boxed();
+        }
         let Some(plan) = self.plan_select(&request) else { return self.own.divide(for_own(request), size) };
         let view = self.clone();
         async move {
@@ -343,11 +372,13 @@ impl Queryable for GlobalView {
     }
 
     fn label_names(&self, query: LabelQuery) -> ViewLabelFuture {
+        let query = self.with_usage(query);
         let own = self.own.label_names(query.clone());
         self.labels(None, query, own)
     }
 
     fn label_values(&self, name: &str, query: LabelQuery) -> ViewLabelFuture {
+        let query = self.with_usage(query);
         let own = self.own.label_values(name, query.clone());
         self.labels(Some(name.to_owned()), query, own)
     }

@@ -9,6 +9,8 @@ use crate::{Problem, ProblemName};
 
 /// Maximum number of problems with one name. A thousand failing rule groups must not hide a full disk.
 const PER_NAME_MAX: usize = 10;
+/// The same for problems that each tenant gets as its own alert.
+const PER_TENANT_NAME_MAX: usize = 64;
 /// The subject of the problem that stands for those beyond the limit.
 const OTHERS: &str = "others";
 
@@ -98,8 +100,14 @@ pub fn sort_and_fold(list: Vec<ListedProblem>) -> Vec<ListedProblem> {
         let problem = &mut listed.problem;
         let count = seen.entry(problem.name.clone()).or_default();
         *count += 1;
-        let more = counts[&problem.name].saturating_sub(PER_NAME_MAX);
-        if *count == PER_NAME_MAX && more > 0 {
+        let max = match problem.name {
+            ProblemName::TenantNearLimit | ProblemName::TenantRateLimited | ProblemName::TenantRulesNotLoaded => {
+                PER_TENANT_NAME_MAX
+            }
+            _ => PER_NAME_MAX,
+        };
+        let more = counts[&problem.name].saturating_sub(max);
+        if *count == max && more > 0 {
             problem.description = format!("{} At least {more} more are like this.", problem.description);
             problem.subject = OTHERS.to_owned();
             problem.facts.group = None;
@@ -107,7 +115,7 @@ pub fn sort_and_fold(list: Vec<ListedProblem>) -> Vec<ListedProblem> {
             listed.node = None;
             listed.reporters.clear();
         }
-        *count <= PER_NAME_MAX
+        *count <= max
     });
     list
 }

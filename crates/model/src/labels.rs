@@ -93,6 +93,19 @@ impl<'a> PackedLabels<'a> {
         PackedLabels(bytes)
     }
 
+    /// The value of a label in bytes that are not checked yet.
+    #[inline]
+    pub fn find_value(mut bytes: &'a [u8], name: &str) -> Option<&'a [u8]> {
+        loop {
+            let (found, rest) = take_text(bytes)?;
+            let (value, rest) = take_text(rest)?;
+            if found == name.as_bytes() {
+                return Some(value);
+            }
+            bytes = rest;
+        }
+    }
+
     /// The packed bytes.
     pub fn as_bytes(self) -> &'a [u8] {
         self.0

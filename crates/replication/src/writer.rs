@@ -322,7 +322,10 @@ impl<P: Payload> Writer<P> {
         }
         self.bytes = (self.bytes + new).saturating_sub(old);
         flight.batch = batch;
-        flight.resend_at = now + self.limits.resend_after;
+        // A resend that is due, such as that for a replica that has deferred the batch, is not postponed.
+        if flight.resend_at > now {
+            flight.resend_at = now + self.limits.resend_after;
+        }
         if flight.on_defined(to) {
             *self.to_replica.entry(to.clone()).or_insert(0) += new;
             let entry = out.entry.clone();

@@ -10,6 +10,7 @@ use cluster::NodeId;
 use model::{DurationMs, TenantId};
 use rules::{GroupDefinition, TimeNs};
 use sender_stats::{ReceiverFetchError, Receivers, TenantWrites, WriteReport};
+use tenants::TenantsFile;
 use tokio::time::Instant;
 
 use crate::holds::ANNOUNCE_AFTER;
@@ -100,8 +101,12 @@ impl RunnerShared {
     pub(crate) async fn watch_receivers(&self, receivers: &Receivers) {
         let is_alive = |node: &NodeId| self.control_plane.get().is_some_and(|view| view.is_alive(node));
         loop {
-            let (requested_at, reports) =
+            let (requested_at, mut reports) =
                 repeat_if_suspended(|| async { (self.now(), receivers.reports().await) }).await;
+            let file = self.tenants.current();
+            for report in reports.iter_mut().filter_map(|(_, report)| report.as_mut().ok()) {
+                add_writes_of_routers(report, &file);
+            }
             self.backlogs.lock().observe(&reports, &is_alive, requested_at);
             tokio::time::sleep(POLL_INTERVAL.to_std()).await;
         }
@@ -113,6 +118,19 @@ impl RunnerShared {
         let read = group.rules.iter().flat_map(|rule| recorders.sender_tenants(group, rule));
         for tenant in BTreeSet::from_iter(read.chain([group.tenant.clone()])) {
             self.backlogs.lock().record_stop(&tenant, since, self.now());
+        }
+    }
+}
+
+/// Counts the writes of a routing sender as those of each team. A team's samples may be anywhere in its backlog.
+fn add_writes_of_routers(report: &mut WriteReport, file: &TenantsFile) {
+    for team in file.routing.teams() {
+        for router in file.routers_of(team) {
+            let Some(routed) = report.get(router).copied() else { continue };
+            let writes = report.entry(team.clone()).or_insert(routed);
+            writes.idle = writes.idle.min(routed.idle);
+            writes.lag = writes.lag.max(routed.lag);
+            writes.unavailable_age = writes.unavailable_age.into_iter().chain(routed.unavailable_age).min();
         }
     }
 }
@@ -372,6 +390,21 @@ mod tests {
             is_reached(&backlogs, TimeNs(0) + DurationMs::secs(*second))
         };
         (1..4000).find(has_ended).unwrap()
+    }
+
+    #[test]
+    fn a_team_has_the_outage_of_its_router_although_none_of_its_samples_has_arrived() {
+        let token = format!("{{sha256: '{}', rights: [write], route_by: namespace}}", "0".repeat(64));
+        let text =
+            format!("enabled: true\ntenants: {{anonymous: {{tokens: [{token}]}}, a: {{route_values: [x]}}, b: {{}}}}");
+        let file = config::tenants::parse_tenants(&text, "").unwrap();
+        let mut backlogs = Backlogs::default();
+        for (second, mut report) in [(0, writing(0, 1)), (2, Err(ReceiverFetchError::Down))] {
+            report.iter_mut().for_each(|report| add_writes_of_routers(report, &file));
+            backlogs.observe(&[(NodeId::new("n").unwrap(), report)], &|_| false, TimeNs(0) + DurationMs::secs(second));
+        }
+        let found = ["a", "b"].map(|name| backlogs.for_tenant(&TenantId::new(name).unwrap()));
+        assert_eq!(found, [Some(SenderBacklog::Expected), None]);
     }
 
     #[test]

@@ -41,6 +41,7 @@ mod sources;
 mod stand_in;
 mod storage;
 mod stored_groups;
+mod tenant_problems;
 mod term;
 mod waiting;
 

@@ -153,6 +153,7 @@ impl Manager {
         let problems = ProblemAlerts {
             health: process.health.clone(),
             notifier: settings.sends_problems.then(|| notifier.clone()),
+            tenants: evaluator.tenants().clone(),
             clock: clock.clone(),
             external_url: settings.external_url.clone(),
         };

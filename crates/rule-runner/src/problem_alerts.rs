@@ -13,11 +13,13 @@ use model::{DurationMs, Labels, LabelsBuilder, TenantId, TimestampMs};
 use notifier::Notifier;
 use process::task;
 use rules::{GroupDefinition, Notification, TimeNs};
+use tenants::Tenants;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::runner::RunnerShared;
+use crate::tenant_problems;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The process has stalled if a task waits for this many checks. Unlike time, they do not pass while it is suspended.
@@ -38,6 +40,7 @@ pub(crate) struct ProblemAlerts {
     pub(crate) health: ProblemRegistry,
     /// `None` if the user wants no such alerts.
     pub(crate) notifier: Option<Arc<Notifier>>,
+    pub(crate) tenants: Tenants,
     pub(crate) clock: ClusterClock,
     pub(crate) external_url: String,
 }
@@ -66,6 +69,10 @@ impl ProblemAlerts {
                 .map(|listed| ListedProblem { since: listed.since - offset, ..listed });
             let due = firing.update(list.collect(), wall - offset);
             if let Some(notifier) = self.notifier.as_ref().filter(|_| !due.is_empty()) {
+                let file = self.tenants.current();
+                for (tenant, own) in due.iter().filter_map(|alert| tenant_problems::for_tenant(alert, &file)) {
+                    notifier.send_as(&tenant, vec![own]);
+                }
                 notifier.send(due);
             }
             for change in firing.changes.drain(..) {
@@ -279,6 +286,30 @@ mod tests {
         );
         assert_eq!(sent(&[(Problem::warning(ProblemName::AlertsHeld, "", "", ""), 0..600)]), [""; 0]);
         assert_eq!(sent(&[(critical("NarthexSourceNotGranted"), 0..600)]), [""; 0]);
+    }
+
+    #[test]
+    fn each_of_thirty_tenants_gets_its_own_problem_without_nodes_or_paths() {
+        let teams = Vec::from_iter((10..40).map(|n| format!("t{n}")));
+        let own = "{alertmanagers: [{static_configs: [{targets: ['localhost:1']}]}]}";
+        let entries = String::from_iter(teams.iter().map(|team| format!("  {team}: {own}\n")));
+        let file =
+            config::tenants::parse_tenants(&format!("enabled: true\ntenants:\n  shared:\n{entries}"), "").unwrap();
+        let listed = |name, subject: &str| ListedProblem {
+            problem: Problem::warning(name, subject, "/secret/rules.yml", "secret"),
+            node: Some("secret-1".to_owned()),
+            reporters: Vec::new(),
+            since: TimestampMs(0),
+        };
+        let mut list = Vec::from_iter(teams.iter().map(|team| listed(ProblemName::TenantRulesNotLoaded, team)));
+        list.extend([listed(ProblemName::TenantNearLimit, "shared"), listed(ProblemName::NodeDown, "t10")]);
+        let due = FiringProblems::default().update(health::sort_and_fold(list), TimestampMs(300_000));
+        assert_eq!(due.len(), 32, "the operator gets all");
+        let own = Vec::from_iter(due.iter().filter_map(|alert| tenant_problems::for_tenant(alert, &file)));
+        assert_eq!(Vec::from_iter(own.iter().map(|(tenant, _)| tenant.to_string())), teams);
+        let shown = format!("{} {:?}", own[0].1.labels, own[0].1.annotations);
+        assert!(shown.starts_with(r#"{alertname="NarthexTenantRulesNotLoaded", severity="warning", subject="t10"}"#));
+        assert!(!shown.contains("secret"), "{shown}");
     }
 
     #[test]

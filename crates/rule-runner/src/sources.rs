@@ -33,8 +33,8 @@ pub(crate) struct RuleSources {
     pub(crate) files: RuleFiles,
     /// The settings by which the files were read.
     pub(crate) tenants: Arc<TenantsFile>,
-    /// The name of each object, which takes the place of the file's, and its text. They are the default tenant's.
-    objects: Vec<(String, String)>,
+    /// The objects with rules. The name of each takes the place of the file's.
+    objects: Vec<MonitoringObject>,
     options: LoadOptions,
 }
 
@@ -62,11 +62,8 @@ impl RuleSources {
     }
 
     pub(crate) fn set_objects(&mut self, objects: &[MonitoringObject]) {
-        let rules = |object: &MonitoringObject| match &object.wants {
-            Contribution::Rules(text) => Some((object.name.clone(), text.clone())),
-            Contribution::Jobs(_) | Contribution::Nothing(_) => None,
-        };
-        self.objects = objects.iter().filter_map(rules).collect();
+        self.objects =
+            objects.iter().filter(|object| matches!(object.wants, Contribution::Rules(_))).cloned().collect();
     }
 
     /// All groups, and why some monitoring objects are left out. A group of a file hides a stored one of the same name.
@@ -77,12 +74,14 @@ impl RuleSources {
     ) -> (Vec<GroupDefinition>, Vec<MonitorRejection>) {
         let mut groups = Vec::from_iter(self.files.groups().cloned());
         let mut rejected = Vec::new();
-        for (object, text) in &self.objects {
-            match rules::load(object, text, &self.options) {
+        for object in &self.objects {
+            let Contribution::Rules(text) = &object.wants else { continue };
+            let tenant = self.tenants.rule_object_owner(object.namespace());
+            match rules::load(&object.name, text, &LoadOptions { tenant, ..self.options.clone() }) {
                 Ok(file) => groups.extend(file.groups),
                 Err(errors) => {
                     let reason = format!("makes no rules: {}", messages(&errors).join("; "));
-                    rejected.push(MonitorRejection { object: object.clone(), reason });
+                    rejected.push(MonitorRejection { object: object.name.clone(), reason });
                 }
             }
         }
@@ -227,6 +226,21 @@ mod tests {
             shown(&sources.merge(&stored, &StoredGroups::default()).0),
             "anonymous:file anonymous:good a:file anonymous:stored"
         );
+    }
+
+    #[test]
+    fn with_the_switch_an_object_belongs_to_the_tenant_of_its_namespace() {
+        let object = |namespace: &str| MonitoringObject {
+            name: format!("PrometheusRule {namespace}/web"),
+            wants: Contribution::Rules(format!("groups: [{}]", group(namespace))),
+        };
+        let mut sources = RuleSources::default();
+        sources.set_objects(&[object("shop"), object("other")]);
+        for (switch, expected) in [(false, "anonymous:shop anonymous:other"), (true, "a:shop anonymous:other")] {
+            let text = format!("enabled: true\nroute_rule_objects: {switch}\ntenants: {{a: {{route_values: [shop]}}}}");
+            sources = sources.with_tenants(Arc::new(config::tenants::parse_tenants(&text, "").unwrap()));
+            assert_eq!(shown(&sources.merge(&stored(&[]), &StoredGroups::default()).0), expected);
+        }
     }
 
     #[test]

@@ -60,6 +60,13 @@ impl SiteSurvey {
         SiteSurvey::new(at, site_labels, sites.collect(), own)
     }
 
+    /// Adds the sites of a tenant whose senders route series to this one. The `up` of a routed series may be in either.
+    pub fn with_sites_of(&self, router: &SiteSurvey) -> SiteSurvey {
+        let times = [self, router].into_iter().filter(|survey| !survey.sites.is_empty()).map(|survey| survey.at);
+        let sites = [&self.sites[..], &router.sites[..]].concat();
+        SiteSurvey::new(times.min().unwrap_or(self.at), self.site_labels.clone(), sites, self.own.clone())
+    }
+
     pub fn sites(&self) -> &[Site] {
         &self.sites
     }

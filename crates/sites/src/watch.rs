@@ -159,9 +159,8 @@ impl Sites {
     /// The site labels of a tenant, sorted. The labels that name its HA pairs are among them.
     pub fn labels(&self, tenant: &TenantId) -> Vec<String> {
         let file = self.tenants.current();
-        let of_pairs = file.tenants.get(tenant).and_then(|tenant| Some(&tenant.ha_pairs.as_ref()?.cluster_labels));
-        let names =
-            self.options.site_labels.iter().chain(of_pairs.into_iter().flatten()).filter(|name| !name.is_empty());
+        let of_pairs = file.pairs_of(tenant).flat_map(|pairs| &pairs.cluster_labels);
+        let names = self.options.site_labels.iter().chain(of_pairs).filter(|name| !name.is_empty());
         BTreeSet::from_iter(names).into_iter().cloned().collect()
     }
 

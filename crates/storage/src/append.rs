@@ -34,6 +34,8 @@ pub enum RejectReason {
     SeriesLimit,
     /// The series belongs to an HA pair whose name is too long, or for which there is no capacity.
     HaPair,
+    /// The sample was routed to a tenant that is above its rate limit.
+    RateLimit,
 }
 
 impl RejectReason {
@@ -48,6 +50,7 @@ impl RejectReason {
             RejectReason::InvalidExemplar => "invalid_exemplar",
             RejectReason::SeriesLimit => "series_limit",
             RejectReason::HaPair => "ha_pair",
+            RejectReason::RateLimit => "max_samples_per_second",
         }
     }
 }

@@ -69,8 +69,8 @@ pub(crate) struct InForce {
     /// The file that was accepted last. It is `loaded`, unless it waits to switch tenants off.
     pub(crate) newest: Arc<LoadedFile>,
     pub(crate) mode: TenancyMode,
-    /// Whether the cluster map has [`Feature::FederatedRules`].
-    has_federated_rules: bool,
+    /// The features of the cluster map.
+    pub(crate) features: Features,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -140,8 +140,7 @@ impl Access {
     /// The settings under the newest cluster map. A request does not wait for the task that follows the map.
     pub(crate) fn in_force(&self) -> InForce {
         let in_force = self.0.in_force.read().clone();
-        let is_current = in_force.mode == self.mode_of(&in_force.loaded.file)
-            && in_force.has_federated_rules == self.has_federated_rules();
+        let is_current = in_force.mode == self.mode_of(&in_force.loaded.file) && in_force.features == self.features();
         if is_current { in_force } else { self.publish(None) }
     }
 
@@ -168,11 +167,11 @@ impl Access {
             in_force.loaded = next.clone();
             in_force.newest = next;
         }
-        in_force.has_federated_rules = self.has_federated_rules();
+        in_force.features = self.features();
         let file = &in_force.loaded.file;
         let mode = in_force.mode;
         let pause = if let TenancyMode::Paused(pause) = mode { Some(pause) } else { None };
-        let are_grants_waiting = !in_force.has_federated_rules && file.has_grants();
+        let are_grants_waiting = !in_force.features.contains(Feature::FederatedRules) && file.has_grants();
         let published = self.0.tenants.current();
         if is_new || pause != published.pause || are_grants_waiting != published.are_grants_waiting {
             self.0.tenants.set(match pause {
@@ -202,8 +201,8 @@ impl Access {
         TenancyMode::resolve(file, map.as_deref().map(|map| &**map), || self.may_switch_off())
     }
 
-    fn has_federated_rules(&self) -> bool {
-        self.0.map.get().is_some_and(|map| map.borrow().features().contains(Feature::FederatedRules))
+    fn features(&self) -> Features {
+        self.0.map.get().map(|map| map.borrow().features()).unwrap_or_default()
     }
 
     fn may_switch_off(&self) -> bool {
@@ -247,6 +246,7 @@ pub(crate) fn wanted_features(file: &TenantsFile) -> Features {
         (file.has_pairs(), Feature::HaPairs),
         (file.has_retention_by_series(), Feature::RetentionBySeries),
         (file.has_grants(), Feature::FederatedRules),
+        (file.has_routing(), Feature::WriteRouting),
     ];
     requested
         .into_iter()

@@ -19,6 +19,9 @@ pub struct Caller {
     account: TenantId,
     is_operator: bool,
     reads_all: bool,
+    /// Whether a token of `account` reads other tenants by its `also_reads`.
+    is_guest: bool,
+    route_by: Option<Arc<str>>,
 }
 
 impl Caller {
@@ -48,7 +51,34 @@ impl Caller {
     /// A request that names no tenant belongs to the default tenant.
     pub(crate) fn new(named: Vec<TenantId>, is_operator: bool) -> Caller {
         let tenants: Arc<[TenantId]> = if named.is_empty() { [TenantId::anonymous()].into() } else { named.into() };
-        Caller { account: tenants[0].clone(), tenants, is_operator, reads_all: false }
+        Caller { account: tenants[0].clone(), tenants, is_operator, reads_all: false, is_guest: false, route_by: None }
+    }
+
+    /// The caller of a token of `own` that reads other tenants. Public for tests of handlers.
+    #[doc(hidden)]
+    pub fn guest_from(self, own: TenantId) -> Caller {
+        Caller { account: own, is_guest: true, ..self }
+    }
+
+    /// Public for tests of handlers.
+    #[doc(hidden)]
+    pub fn routing_by(self, route_by: Option<Arc<str>>) -> Caller {
+        Caller { route_by, ..self }
+    }
+
+    /// The label by which the caller's token routes the series that it writes.
+    pub fn route_by(&self) -> Option<&Arc<str>> {
+        self.route_by.as_ref()
+    }
+
+    /// Whether a token reads other tenants than its own.
+    pub fn is_guest(&self) -> bool {
+        self.is_guest
+    }
+
+    /// The tenants whose limits apply to a query, and who see it in their lists. For a guest, that is only its own.
+    pub fn answerable(&self) -> &[TenantId] {
+        if self.is_guest { std::slice::from_ref(&self.account) } else { &self.tenants }
     }
 
     /// The caller of `@all`. `tenants` are those of the tenants file, sorted. Public for tests of handlers.
@@ -57,7 +87,7 @@ impl Caller {
         Caller { account: TenantId::anonymous(), reads_all: true, ..Caller::new(tenants, true) }
     }
 
-    /// The tenant that is charged for the request: the default tenant for `@all`, and otherwise the first.
+    /// The tenant that is charged for the request: the default tenant for `@all`, a guest's own, and otherwise the first.
     pub fn account(&self) -> &TenantId {
         &self.account
     }
@@ -69,7 +99,7 @@ impl Caller {
 
     /// Whether results name their tenants. Those of `@all` always do, so that a second tenant changes no labels.
     pub fn is_cross_tenant(&self) -> bool {
-        self.reads_all || self.tenants.len() > 1
+        self.reads_all || self.is_guest || self.tenants.len() > 1
     }
 
     /// A request can have several tenants only with the permission `read`.
@@ -80,7 +110,7 @@ impl Caller {
     /// The tenant of a single-tenant request.
     pub fn tenant(&self) -> Result<&TenantId, Denial> {
         match &*self.tenants {
-            [tenant] if !self.reads_all => Ok(tenant),
+            [tenant] if !self.is_cross_tenant() => Ok(tenant),
             _ => Err(Denial::SeveralTenants),
         }
     }

@@ -40,13 +40,15 @@ pub enum Denial {
     UnnamedDeletion,
     #[error("X-Scope-OrgID names another tenant than that of the token")]
     OtherTenant,
+    #[error("also_reads allows only queries, series, labels, exemplars and metadata of another tenant")]
+    GuestRoute,
+    #[error("route_by needs the cluster feature write-routing, which is enabled once all nodes support it")]
+    RoutingWaits,
     #[error("the tenant {0} is not in the tenants file")]
     UnknownTenant(TenantId),
     #[error("the token lacks the right {}", .0.as_str())]
     MissingPermission(Permission),
-    #[error(
-        "this route does not exist, or is for operators: users of --web.config.file, and holders of operator_tokens"
-    )]
+    #[error("this route is for operators: users of --web.config.file, and holders of operator_tokens")]
     NotOperator,
     #[error("tenants are not on yet at this node: it has no cluster map, or waits until the map records them")]
     NotOnYet,
@@ -70,8 +72,10 @@ impl Denial {
             WrongCredentials | NoCredentials | UntrustedHeader | NoTenant | AllNeedsOperator => {
                 StatusCode::UNAUTHORIZED
             }
-            OtherTenant | UnknownTenant(_) | MissingPermission(_) | NotOperator => StatusCode::FORBIDDEN,
-            NotOnYet | NoMap | FileMissing | FilesDiffer(_) | TooManyConnections => StatusCode::SERVICE_UNAVAILABLE,
+            OtherTenant | GuestRoute | UnknownTenant(_) | MissingPermission(_) | NotOperator => StatusCode::FORBIDDEN,
+            NotOnYet | RoutingWaits | NoMap | FileMissing | FilesDiffer(_) | TooManyConnections => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
         }
     }
 

@@ -106,7 +106,11 @@ impl Guard {
                     let query = request.uri().query().map_or_else(String::new, |query| format!("?{query}"));
                     return (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, to + &query)]).into_response();
                 }
-                let response = self.denial_response(denied, &request, login);
+                let response = if denied == Denial::NotOperator && route.is_none() && !routes::is_for_operators(path) {
+                    (StatusCode::NOT_FOUND, "404 page not found\n").into_response()
+                } else {
+                    self.denial_response(denied, &request, login)
+                };
                 self.with_cors(response, origin).await
             }
         }
@@ -206,7 +210,8 @@ fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: Log
         return Err(Denial::MissingPermission(right));
     }
     let is_unnamed = in_force.loaded.file.enabled && identity.named.is_empty();
-    let caller = identity.admit(need)?;
+    let is_open_to_guests = routes::is_open_to_guests(request.uri().path());
+    let caller = if is_open_to_guests { identity.admit_with_guests(need)? } else { identity.admit(need)? };
     if is_unnamed && routes::needs_named_tenant(request.uri().path()) {
         return Err(Denial::UnnamedDeletion);
     }
@@ -246,13 +251,16 @@ fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: LoginStatus) -> 
     let mut tenants: Vec<Value> = match identity.is_operator {
         true if enabled => file.tenants.keys().map(entry).collect(),
         true => vec![entry(&default)],
-        false => identity.named.iter().map(entry).collect(),
+        false => identity.guest_from.map_or(&identity.named[..], std::slice::from_ref).iter().map(entry).collect(),
     };
     tenants.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
     let mut list =
         json!({ "enabled": enabled, "operator": identity.is_operator, "default": name(&default), "tenants": tenants });
     if enabled && identity.all_tenants != AllTenants::Forbidden {
         list["canReadAll"] = Value::Bool(true);
+    }
+    if let Some(token) = identity.token.filter(|token| !token.also_reads.is_empty()) {
+        list["alsoReads"] = token.also_reads.iter().map(name).collect();
     }
     // The default tenant is not listed, because a backup takes the list for all that it has to save.
     if identity.is_anonymous() && !file.require_tenant {

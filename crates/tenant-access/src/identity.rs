@@ -3,6 +3,7 @@
 use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use cluster::{Feature, Features};
 use model::TenantId;
 use server::LoginStatus;
 use sha2::{Digest, Sha256};
@@ -57,6 +58,9 @@ struct TenantHeader {
 pub(crate) struct RequestIdentity<'a> {
     file: &'a TenantsFile,
     mode: TenancyMode,
+    features: Features,
+    /// The tenant of the token, if the request names others of its `also_reads`.
+    pub(crate) guest_from: Option<&'a TenantId>,
     /// Stored names, sorted and unique. Empty if the request has neither header nor token.
     pub(crate) named: Vec<TenantId>,
     pub(crate) token: Option<&'a TenantToken>,
@@ -87,6 +91,8 @@ impl<'a> RequestIdentity<'a> {
         let operator = RequestIdentity {
             file,
             mode,
+            features: in_force.features,
+            guest_from: None,
             named: Vec::new(),
             token: None,
             is_operator: true,
@@ -119,7 +125,15 @@ impl<'a> RequestIdentity<'a> {
             Some((id, token)) if only(id) => {
                 Ok(RequestIdentity { named: vec![id.clone()], token: Some(token), ..tenant })
             }
-            Some(_) => Err(Denial::OtherTenant),
+            Some((own, token)) => {
+                let readable = || token.also_reads.iter().chain([own]);
+                let is_readable = |name: &TenantId| readable().any(|id| file.name(id) == name.as_str());
+                if has_all || !names.iter().all(is_readable) {
+                    return Err(Denial::OtherTenant);
+                }
+                let named = stored(file, names, Unlisted::Reject)?;
+                Ok(RequestIdentity { named, token: Some(token), guest_from: Some(own), ..tenant })
+            }
             // `trust_header` does not replace the passwords of the listener.
             None if login == LoginStatus::Missing => Err(Denial::NoCredentials),
             None if names_operator => operator.with_operator_header(TenantHeader { names, has_all }, unlisted),
@@ -172,13 +186,32 @@ impl<'a> RequestIdentity<'a> {
 
     /// The caller, if it may use a route.
     pub(crate) fn admit(self, need: Need) -> Result<Caller, Denial> {
+        if self.guest_from.is_some() && need != Need::Nothing {
+            return Err(Denial::GuestRoute);
+        }
+        self.admit_with_guests(need)
+    }
+
+    /// Like [`RequestIdentity::admit`], for a route that `also_reads` opens.
+    pub(crate) fn admit_with_guests(self, need: Need) -> Result<Caller, Denial> {
         match need {
             Need::Nothing => {}
             Need::Operator if self.is_operator => {}
             Need::Operator => return Err(Denial::NotOperator),
             Need::Permission(right) => self.check(right)?,
         }
-        Ok(if self.reads_all() { Caller::reading_all(self.named) } else { Caller::new(self.named, self.is_operator) })
+        if self.reads_all() {
+            return Ok(Caller::reading_all(self.named));
+        }
+        let route_by = self.token.and_then(|token| token.route_by.clone());
+        if route_by.is_some()
+            && need == Need::Permission(Permission::Write)
+            && !self.features.contains(Feature::WriteRouting)
+        {
+            return Err(Denial::RoutingWaits);
+        }
+        let caller = Caller::new(self.named, self.is_operator).routing_by(route_by);
+        Ok(self.guest_from.cloned().into_iter().fold(caller, Caller::guest_from))
     }
 
     fn check(&self, right: Permission) -> Result<(), Denial> {

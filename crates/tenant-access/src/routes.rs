@@ -1,4 +1,4 @@
-//! What each route needs. A route that is not listed is for operators.
+//! What each route needs. Only operators reach a path that is not listed.
 
 use axum::http::Method;
 use tenants::Permission::{Admin, Backup, Read, Rules, Upload, Write};
@@ -42,6 +42,31 @@ pub(crate) fn route(method: &Method, path: &str) -> Option<Route> {
     Some(Route::Needs(need))
 }
 
+/// Whether a path without a [`Route`] is served. Tenants get 403 for these, and 404 for all others.
+pub(crate) fn is_for_operators(path: &str) -> bool {
+    let Some(rest) = path.strip_prefix("/api/v1/") else {
+        return matches!(path, "/cluster" | "/-/reload" | "/-/quit") || path.starts_with("/debug/pprof");
+    };
+    let status = ["cluster", "problems", "removals", "retention", "flags/given", "tenants/unlisted", "self_metrics"];
+    rest.strip_prefix("status/").is_some_and(|name| status.contains(&name))
+        || matches!(rest, "stores" | "next_scrape" | "notifications" | "notifications/live")
+        || matches!(rest, "admin/tsdb/snapshot" | "admin/removals/now" | "admin/losses")
+}
+
+/// Whether a token may name the tenants of its `also_reads`.
+pub(crate) fn is_open_to_guests(path: &str) -> bool {
+    let Some(rest) = path.strip_prefix("/api/v1/") else { return false };
+    matches!(rest, "query" | "query_range" | "query_exemplars" | "format_query" | "parse_query")
+        || matches!(rest, "series" | "labels" | "metadata")
+        || has_form(rest, "label/", "/values")
+}
+
+/// Whether `path` has one segment between these texts.
+fn has_form(path: &str, before: &str, after: &str) -> bool {
+    let parameter = path.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
+    parameter.is_some_and(|parameter| !parameter.is_empty() && !parameter.contains('/'))
+}
+
 /// Whether a request changes nothing, although its method may say so.
 pub fn only_reads(method: &Method, path: &str) -> bool {
     route(method, path) == Some(Route::Needs(Need::Permission(Read)))
@@ -64,10 +89,6 @@ fn is_rules_api(path: &str) -> bool {
 }
 
 fn below_api(path: &str) -> Option<Route> {
-    let has_form = |before: &str, after: &str| {
-        let parameter = path.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
-        parameter.is_some_and(|parameter| !parameter.is_empty() && !parameter.contains('/'))
-    };
     let right = match path {
         "status/tenants" => return Some(Route::Tenants),
         "status/limits" | "status/pairs" | "status/queries" => return Some(Route::Overview),
@@ -83,13 +104,13 @@ fn below_api(path: &str) -> Option<Route> {
         "search/metric_names" | "search/label_names" | "search/label_values" => Read,
         "targets" | "targets/metadata" | "targets/relabel_steps" | "scrape_pools" => Read,
         "rules" | "alerts" | "alertmanagers" => Read,
-        "preview" | "episodes" | "changes" | "status/senders" => Read,
+        "preview" | "episodes" | "changes" | "status/senders" | "status/deletions" => Read,
         "admin/tsdb/delete_series" | "admin/tsdb/clean_tombstones" => Admin,
         _ if path.starts_with("import/prometheus/metrics/") => Write,
         _ if path.starts_with("upload/") => Upload,
         _ if path == "backup" || path.starts_with("backup/") => Backup,
-        _ if has_form("label/", "/values") => Read,
-        _ if has_form("status/queries/", "/cancel") => Admin,
+        _ if has_form(path, "label/", "/values") => Read,
+        _ if has_form(path, "status/queries/", "/cancel") => Admin,
         _ => return None,
     };
     Some(Route::Needs(Need::Permission(right)))

@@ -172,15 +172,22 @@ async fn a_token_gives_its_rights_at_its_tenant() {
 }
 
 #[tokio::test]
-async fn paths_that_are_not_listed_are_for_operators() {
+async fn only_operators_reach_paths_that_are_not_listed_and_unknown_ones_get_404() {
     let node = Node::on("");
     for path in [
-        "/metrics/x",
         "/-/reload",
         "/cluster",
         "/api/v1/status/flags/given",
         "/prometheus/api/v1/status/flags/given",
         "/api/v1/admin/tsdb/snapshot",
+    ] {
+        let line = format!("GET {path}");
+        node.check(NotNeeded, &[(&line, &[READER], 403, "for operators"), (&line, &[], 403, "for operators")]).await;
+        node.check(Missing, &[(&line, &[], 401, "needs a token")]).await;
+        node.check(User, &[(&line, &[], 200, "operator")]).await;
+    }
+    for path in [
+        "/metrics/x",
         "/api/v1/query/../status/config",
         "/api/v1/query/%2e%2e/status/config",
         "/api/v1/label/../status/config/values",
@@ -189,7 +196,7 @@ async fn paths_that_are_not_listed_are_for_operators() {
         "/api/v1/later",
     ] {
         let line = format!("GET {path}");
-        node.check(NotNeeded, &[(&line, &[READER], 403, "for operators"), (&line, &[], 403, "for operators")]).await;
+        node.check(NotNeeded, &[(&line, &[READER], 404, "page not found"), (&line, &[], 404, "page not found")]).await;
         node.check(Missing, &[(&line, &[], 401, "needs a token")]).await;
         node.check(User, &[(&line, &[], 200, "operator")]).await;
     }
@@ -652,4 +659,36 @@ async fn with_tenants_a_deletion_names_its_tenant() {
         node.check(User, &[(delete, &[(ORG, "a")], 200, "operator a ")]).await;
         Node::new(None, map(&[])).check(NotNeeded, &[(delete, &[], 200, "operator anonymous ")]).await;
     }
+}
+
+#[tokio::test]
+async fn a_routing_token_requests_its_feature_and_writes_only_with_it() {
+    let token = format!("{{sha256: {}, rights: [read, write], route_by: namespace}}", hash("routes"));
+    let node = Node::new(Some(&format!("{}  p: {{tokens: [{token}]}}\n", file(""))), map(&[Feature::Tenants]));
+    assert!(node.access.report().wanted.contains(Feature::WriteRouting));
+    let router: Headers<'_> = &[(AUTH, "Bearer routes")];
+    node.check(Missing, &[("POST /api/v1/write", router, 503, "write-routing"), (QUERY, router, 200, "tenant p")])
+        .await;
+    node.map.send_replace(map(&[Feature::Tenants, Feature::WriteRouting]));
+    node.check(Missing, &[("POST /api/v1/write", router, 200, "tenant p")]).await;
+}
+
+#[tokio::test]
+async fn a_token_only_queries_its_further_tenants() {
+    let token = format!("{{sha256: {}, rights: [read, write, admin], also_reads: [a]}}", hash("guest"));
+    let node = Node::new(Some(&format!("{}  g: {{tokens: [{token}]}}\n", file(""))), map(&[Feature::Tenants]));
+    let at = |tenants| [(AUTH, "Bearer guest"), (ORG, tenants)];
+    let cases: &[(&str, Headers<'_>, u16, &str)] = &[
+        (QUERY, &at("a")[..1], 200, "tenant g "),
+        (QUERY, &at("a"), 200, "tenant a "),
+        (QUERY, &at("g|a"), 200, "tenant a|g "),
+        (QUERY, &at("a|b"), 403, "another tenant"),
+        (QUERY, &at("unknown"), 403, "another tenant"),
+        (QUERY, &at("@all"), 403, "another tenant"),
+        ("GET /api/v1/rules", &at("a"), 403, "also_reads allows only"),
+        ("POST /api/v1/write", &at("a"), 403, "also_reads allows only"),
+    ];
+    node.check(Missing, cases).await;
+    let listed = node.listed(Missing, &at("a")).await;
+    assert_eq!([&listed["tenants"][0]["name"], &listed["alsoReads"]], [&json!("g"), &json!(["a"])]);
 }

@@ -8,7 +8,7 @@ mod rate;
 use std::sync::Arc;
 
 pub use config::tenants::{
-    GrantError, IncomingQuery, PairLabels, Permission, TENANT_LABEL, TenancyPause, TenantConfig, TenantLimits,
+    GrantError, IncomingQuery, PairLabels, Permission, Routing, TENANT_LABEL, TenancyPause, TenantConfig, TenantLimits,
     TenantToken, TenantsFile,
 };
 pub use limits::{FairSemaphore, Permit};

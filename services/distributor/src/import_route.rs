@@ -56,7 +56,7 @@ async fn import(State(distributor): State<Arc<Distributor>>, request: Request) -
         Ok(tenant) => match receive(distributor.clone(), tenant.clone(), request).await {
             Err(rejection) => distributor.reject(&tenant.id, &rejection),
             Ok((outcome, warnings)) => {
-                distributor.count(&tenant.id, &outcome);
+                distributor.count(&tenant, &outcome);
                 let rejections = rejections_text(WriteMessage::V2, &outcome);
                 let mut response =
                     rejections.map_or_else(|| success.into_response(), |why| text(StatusCode::BAD_REQUEST, &why));
@@ -109,7 +109,7 @@ async fn receive(
         admit(parsing_bytes + write_bytes)?;
         let StoreOutcome { outcome, dropped_samples } =
             worker.block_on(distributor.store(tenant, &client, Urgency::Urgent, &page, now))?;
-        distributor.states.count_dropped(&tenant.id, dropped_samples);
+        distributor.states.count_dropped(tenant, dropped_samples);
         Ok((outcome, parameters.warning.into_iter().chain(warning).collect()))
     };
     distributor.on_thread(tenant, len, work).await

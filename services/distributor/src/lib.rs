@@ -12,6 +12,7 @@ mod import_route;
 mod otlp_route;
 mod pairs;
 mod relabelling;
+mod routing;
 mod tenancy;
 mod urgency;
 mod worker;

@@ -131,13 +131,15 @@ impl OtlpReceiver {
                 return response;
             }
         };
-        self.count(&distributor, &tenant.id, &outcome, &report);
+        self.count(&distributor, &tenant, &outcome, &report);
         if let Some(error) = report.errors.first() {
             distributor.tenancy.writes.record_rejected(&tenant.id, &client, "untranslatable", error);
         }
         if let Some(series) = &report.late_series {
             self.log(&tenant.id, &client, &limits::quote(&format!("a delta is out of order for series {series}")));
         }
+        // The rejections of a routed request are recorded at their own tenants.
+        let is_own_error = tenant.route_by.is_none() || !report.errors.is_empty();
         let mut lines = report.errors;
         let status = match rejections_text(WriteMessage::V2, &outcome) {
             Some(rejections) => {
@@ -158,7 +160,9 @@ impl OtlpReceiver {
         };
         // Both cases are errors of the sender, and must not raise the alert about failing writes.
         distributor.count_request(StatusCode::BAD_REQUEST);
-        self.report(&tenant.id, &client, &lines[0]);
+        if is_own_error {
+            self.report(&tenant.id, &client, &lines[0]);
+        }
         text(status, &lines.join("\n"))
     }
 
@@ -270,21 +274,27 @@ impl OtlpReceiver {
         });
         let StoreOutcome { mut outcome, dropped_samples } =
             worker.block_on(distributor.store(tenant, &sender.client, sender.urgency(lag), &samples, now))?;
-        distributor.states.count_dropped(&tenant.id, dropped_samples);
+        distributor.states.count_dropped(tenant, dropped_samples);
         distributor.states.record_lag(tenant, lag, &outcome);
         known.remember(new_families);
         zeros.iter().for_each(|zeros| zeros.finish(&mut outcome));
         Ok((outcome, samples.report))
     }
 
-    fn count(&self, distributor: &Distributor, tenant: &TenantId, outcome: &AppendOutcome, report: &TranslationReport) {
+    fn count(
+        &self,
+        distributor: &Distributor,
+        tenant: &TenantState,
+        outcome: &AppendOutcome,
+        report: &TranslationReport,
+    ) {
         distributor.count(tenant, outcome);
         let is_any = |(_, count): &(&str, u64)| *count > 0;
         let rejected = [("untranslatable", report.invalid_points), ("late_delta", report.late_deltas)];
         rejected
             .into_iter()
             .filter(is_any)
-            .for_each(|(reason, count)| distributor.count_rejected(tenant, reason, count));
+            .for_each(|(reason, count)| distributor.count_rejected(&tenant.id, reason, count));
         let warnings = [
             ("label_name_collision", report.name_collisions),
             ("histogram_zero_count_non_zero_sum", report.sums_without_count),

@@ -7,7 +7,7 @@ mod status;
 use std::sync::{Arc, OnceLock};
 
 use ha_pairs::{DedupPlan, FilteredRequest, PairSettings, RequestSurvey, SurveyCounts, Tracker, Wait};
-use model::{DurationMs, TenantId, TimestampMs};
+use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
 use process::Process;
 use storage::{AppendError, AppendOutcome, SampleSource};
@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use crate::Distributor;
 use crate::content::WriteMessage;
+use crate::tenancy::TenantState;
 use crate::write::{StoreOutcome, WriteRejection};
 pub use background::PairsLeader;
 use metrics::PairMetrics;
@@ -43,11 +44,12 @@ struct HeldRequest {
     message: WriteMessage,
     /// The compressed body.
     body: Arc<[u8]>,
+    route_by: Option<Arc<str>>,
 }
 
 /// The parts of a request that HA deduplication needs.
 pub(crate) struct PairRequest<'a> {
-    tenant: &'a TenantId,
+    tenant: &'a TenantState,
     message: WriteMessage,
     /// The tenant's settings and the compressed body. `None` if the tenant has no pairs.
     settings: Option<(&'a PairLabels, Vec<u8>)>,
@@ -102,11 +104,11 @@ impl PairDeduplicator {
 impl<'a> PairRequest<'a> {
     pub(crate) fn new(
         file: &'a TenantsFile,
-        tenant: &'a TenantId,
+        tenant: &'a TenantState,
         message: WriteMessage,
         body: Vec<u8>,
     ) -> PairRequest<'a> {
-        let labels = file.tenants.get(tenant).and_then(|tenant| tenant.ha_pairs.as_ref());
+        let labels = file.tenants.get(&tenant.id).and_then(|tenant| tenant.ha_pairs.as_ref());
         let settings = labels.map(|labels| (labels, body));
         PairRequest { tenant, message, settings, plan: None }
     }
@@ -131,10 +133,10 @@ impl<'a> PairRequest<'a> {
         if survey.is_without_pairs() {
             return Ok(());
         }
-        let held = HeldRequest { message: self.message, body: body.into() };
+        let held = HeldRequest { message: self.message, body: body.into(), route_by: self.tenant.route_by.clone() };
         let mut followed = pairs.followed.subscribe();
         loop {
-            let admitted = pairs.tracker.lock().admit(self.tenant, &survey, held.body.len(), || held.clone());
+            let admitted = pairs.tracker.lock().admit(&self.tenant.id, &survey, held.body.len(), || held.clone());
             match admitted {
                 Ok(plan) => {
                     self.plan = Some(plan);

@@ -15,6 +15,7 @@ use sender_stats::WriteTable;
 use storage::AppendOutcome;
 use tenants::{BacklogPermit, Tenants};
 
+use crate::routing::RoutedRate;
 use crate::write::WriteRejection;
 
 /// A request whose first sample is so old is part of a backlog.
@@ -43,10 +44,15 @@ impl Default for DistributorTenancy {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct TenantState {
     pub(crate) id: TenantId,
     /// Families of remote write 2.0 and OTLP whose metadata is stored already.
-    pub(crate) known_families: KnownFamilies,
+    pub(crate) known_families: Arc<KnownFamilies>,
+    pub(crate) routed_rate: Arc<RoutedRate>,
+    /// Set in the copy for a request whose token routes by this label. The rate limit and the counters of samples then
+    /// apply to each tenant's part, and not to the request.
+    pub(crate) route_by: Option<Arc<str>>,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -113,8 +119,20 @@ impl TenantStates {
         let mut by_id = self.by_id.write();
         // Only a new tenant makes the map grow, so this is the time to remove tenants that the file no longer has.
         by_id.retain(|known, _| known.is_anonymous() || file.tenants.contains_key(known));
-        let new = || TenantState { id: id.clone(), known_families: KnownFamilies::default() };
+        let new = || TenantState {
+            id: id.clone(),
+            known_families: Arc::default(),
+            routed_rate: Arc::default(),
+            route_by: None,
+        };
         by_id.entry(id.clone()).or_insert_with(|| Arc::new(new())).clone()
+    }
+
+    /// The state for a request of the tenant, whose token may route by a label.
+    pub(crate) fn for_request(&self, id: &TenantId, route_by: Option<&Arc<str>>) -> Arc<TenantState> {
+        let state = self.get(id);
+        let Some(label) = route_by else { return state };
+        Arc::new(TenantState { route_by: Some(label.clone()), ..TenantState::clone(&state) })
     }
 
     /// Fails while the tenant is above its rate limit.
@@ -158,9 +176,14 @@ impl TenantStates {
         }
     }
 
-    /// The tenant's limit in samples per second, and this node's share of it.
+    /// The rate for the token bucket, which routed requests bypass.
     fn rate(&self, tenant: &TenantState) -> Option<(u64, f64)> {
-        let max = self.tenancy.tenants.limits(&tenant.id).max_samples_per_second?;
+        if tenant.route_by.is_some() { None } else { self.limit_and_share(&tenant.id) }
+    }
+
+    /// The tenant's limit in samples per second, and this node's share of it.
+    pub(crate) fn limit_and_share(&self, tenant: &TenantId) -> Option<(u64, f64)> {
+        let max = self.tenancy.tenants.limits(tenant).max_samples_per_second?;
         Some((max, max as f64 / (self.tenancy.receivers)().max(1) as f64))
     }
 
@@ -170,10 +193,10 @@ impl TenantStates {
         }
     }
 
-    pub(crate) fn count_dropped(&self, tenant: &TenantId, sample_count: Option<u64>) {
-        let Some(sample_count) = sample_count else { return };
+    pub(crate) fn count_dropped(&self, tenant: &TenantState, sample_count: Option<u64>) {
+        let Some(sample_count) = sample_count.filter(|_| tenant.route_by.is_none()) else { return };
         self.dropped.inc_by(sample_count);
-        if let Some(tenant) = self.label(tenant) {
+        if let Some(tenant) = self.label(&tenant.id) {
             self.dropped_by_tenant.get_or_create(&Tenant { tenant }).inc_by(sample_count);
         }
     }

@@ -30,6 +30,7 @@ use crate::import_route;
 use crate::otlp_route::{OtlpOptions, OtlpReceiver};
 use crate::pairs::{PairDeduplicator, PairRequest, ReceiveOutcome};
 use crate::relabelling::{RelabelledRequest, Relabelling};
+use crate::routing::{RateAllowance, RateLimited};
 use crate::tenancy::{DistributorTenancy, TenantState, TenantStates};
 use crate::urgency::{WriteSender, acquire};
 use crate::worker::{Worker, Workers};
@@ -161,7 +162,16 @@ fn share_text(max: u64, share: f64) -> String {
     if share < max as f64 { format!(", of which this node admits {share:.1}") } else { String::new() }
 }
 
+/// What the writes of one request have in common.
+#[derive(Clone, Copy)]
+pub(crate) struct TenantWrite<'a> {
+    pub(crate) client: &'a RequestClient,
+    pub(crate) urgency: Urgency,
+    pub(crate) now: TimestampMs,
+}
+
 /// The result of [`Distributor::store`].
+#[derive(Default)]
 pub(crate) struct StoreOutcome {
     pub(crate) outcome: AppendOutcome,
     /// The samples that relabelling has dropped. `None` if it has dropped no series.
@@ -251,8 +261,9 @@ impl Distributor {
 
     /// The tenant of a request, or the response that rejects it.
     pub(crate) fn tenant_of(&self, request: &Request) -> Result<Arc<TenantState>, Box<Response>> {
-        match Caller::from_extensions(request.extensions()).tenant() {
-            Ok(tenant) => Ok(self.states.get(tenant)),
+        let caller = Caller::from_extensions(request.extensions());
+        match caller.tenant() {
+            Ok(tenant) => Ok(self.states.for_request(tenant, caller.route_by())),
             Err(denied) => Err(Box::new(text(denied.status(), &denied.to_string()))),
         }
     }
@@ -360,7 +371,7 @@ impl Distributor {
     ) -> Result<ReceiveOutcome, WriteRejection> {
         let decompressed = remote_write::decompress(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
         let file = self.tenancy.tenants.current();
-        let mut pairs = PairRequest::new(&file, &tenant.id, message, body);
+        let mut pairs = PairRequest::new(&file, tenant, message, body);
         let mut reserve = async |bytes: usize| {
             let bytes_max = self.limits.request_memory_bytes_max;
             if bytes > bytes_max {
@@ -412,7 +423,7 @@ impl Distributor {
                 received
             }
         };
-        self.states.count_dropped(&tenant.id, received.dropped_samples);
+        self.states.count_dropped(tenant, received.dropped_samples);
         Ok(received)
     }
 
@@ -426,34 +437,53 @@ impl Distributor {
         now: TimestampMs,
     ) -> Result<StoreOutcome, WriteRejection> {
         self.relabelling.forget_ended(now);
-        let writes = &self.tenancy.writes;
-        let record_error = |error: &AppendError| {
-            if matches!(error, AppendError::Unavailable(_)) {
-                writes.record_unavailable(&tenant.id, client);
-            }
-        };
-        let stored = match self.relabelling.rules_of(&tenant.id)? {
-            None => {
-                let written = self.writer.write_from(Some(client), urgency, &tenant.id, samples, now).await;
-                let outcome = written.inspect_err(record_error)?;
-                StoreOutcome { outcome, dropped_samples: None }
-            }
-            Some(rules) => {
-                let request = RelabelledRequest::new(samples, &rules);
-                let written = self.writer.write_from(Some(client), urgency, &tenant.id, &request, now).await;
-                let outcome = written.inspect_err(record_error)?;
-                let effects = request.into_effects();
-                self.relabelling.report_if_all_dropped(&rules, now);
-                effects.mixed.iter().for_each(|sent| self.relabelling.report_mixed(&rules, sent, now));
-                StoreOutcome { outcome, dropped_samples: effects.dropped_samples }
-            }
-        };
-        self.states.charge(tenant, stored.outcome.stored_samples);
-        writes.record_stored(&tenant.id, client, stored.outcome.stored_samples);
-        for rejection in stored.outcome.rejections.iter().filter(|rejection| rejection.sample_count > 0) {
-            writes.record_rejected(&tenant.id, client, rejection.reason.as_str(), &rejection.describe());
+        let write = TenantWrite { client, urgency, now };
+        if let Some(label) = &tenant.route_by {
+            return self.store_routed(tenant, label, write, samples).await;
         }
+        let stored = self.relabel_and_write(&tenant.id, write, samples, None).await?;
+        self.states.charge(tenant, stored.outcome.stored_samples);
+        self.record_stored(&tenant.id, client, &stored.outcome);
         Ok(stored)
+    }
+
+    /// Writes the samples of one tenant. `allowance` limits those that its relabelling rules keep.
+    pub(crate) async fn relabel_and_write(
+        &self,
+        tenant: &TenantId,
+        TenantWrite { client, urgency, now }: TenantWrite<'_>,
+        samples: &(impl SampleSource + Sync),
+        allowance: Option<&RateAllowance<'_>>,
+    ) -> Result<StoreOutcome, AppendError> {
+        let record_error = |error: &AppendError| self.record_failure(tenant, client, error);
+        let Some(rules) = self.relabelling.rules_of(tenant)? else {
+            let limited = RateLimited { source: samples, allowance };
+            let written = self.writer.write_from(Some(client), urgency, tenant, &limited, now).await;
+            return Ok(StoreOutcome { outcome: written.inspect_err(record_error)?, dropped_samples: None });
+        };
+        let request = RelabelledRequest::new(samples, &rules);
+        let limited = RateLimited { source: &request, allowance };
+        let written = self.writer.write_from(Some(client), urgency, tenant, &limited, now).await;
+        let outcome = written.inspect_err(record_error)?;
+        let effects = request.into_effects();
+        self.relabelling.report_if_all_dropped(&rules, now);
+        effects.mixed.iter().for_each(|sent| self.relabelling.report_mixed(&rules, sent, now));
+        Ok(StoreOutcome { outcome, dropped_samples: effects.dropped_samples })
+    }
+
+    pub(crate) fn record_failure(&self, tenant: &TenantId, client: &RequestClient, error: &AppendError) {
+        if matches!(error, AppendError::Unavailable(_)) {
+            self.tenancy.writes.record_unavailable(tenant, client);
+        }
+    }
+
+    /// Records an outcome in the tenant's table of connections.
+    pub(crate) fn record_stored(&self, tenant: &TenantId, client: &RequestClient, outcome: &AppendOutcome) {
+        let writes = &self.tenancy.writes;
+        writes.record_stored(tenant, client, outcome.stored_samples);
+        for rejection in outcome.rejections.iter().filter(|rejection| rejection.sample_count > 0) {
+            writes.record_rejected(tenant, client, rejection.reason.as_str(), &rejection.describe());
+        }
     }
 
     /// The times that the writer accepts.
@@ -508,7 +538,11 @@ impl Distributor {
         mark_rejected(response, rejection.reason(), why)
     }
 
-    pub(crate) fn count(&self, tenant: &TenantId, outcome: &AppendOutcome) {
+    pub(crate) fn count(&self, tenant: &TenantState, outcome: &AppendOutcome) {
+        if tenant.route_by.is_some() {
+            return;
+        }
+        let tenant = &tenant.id;
         self.states.count(tenant, outcome);
         self.samples.inc_by(outcome.stored_samples);
         outcome.rejections.iter().for_each(|r| self.count_rejected(tenant, r.reason.as_str(), r.sample_count));
@@ -549,7 +583,7 @@ async fn handle_write(distributor: &Arc<Distributor>, request: Request) -> Respo
     let mut written = [0; WRITTEN.len()];
     let mut response = match distributor.clone().receive(tenant.clone(), message, request).await {
         Ok(received) => {
-            distributor.count(&tenant.id, &received.outcome);
+            distributor.count(&tenant, &received.outcome);
             written = received.written();
             write_response(message, &received)
         }
@@ -614,6 +648,7 @@ fn prometheus_text(rejection: &Rejection) -> Option<&str> {
         RejectReason::InvalidHistogram
         | RejectReason::InvalidLabels
         | RejectReason::SeriesLimit
+        | RejectReason::RateLimit
         | RejectReason::HaPair => Some(&rejection.example),
         RejectReason::InvalidExemplar => None,
     }

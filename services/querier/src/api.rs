@@ -20,6 +20,7 @@ mod global;
 mod held;
 mod limits;
 mod live_notifications;
+mod metadata;
 mod openapi;
 mod origin;
 mod params;
@@ -43,6 +44,7 @@ mod store_api;
 mod targets;
 mod tenant_status;
 mod usage;
+mod usage_series;
 
 use std::sync::Arc;
 use std::time::Duration;

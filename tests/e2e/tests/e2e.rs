@@ -102,6 +102,7 @@ mod small_machine;
 mod start_pages;
 mod takeover;
 mod tasks;
+mod teams;
 mod tenant_access;
 mod tenant_limits;
 mod tenant_queries;

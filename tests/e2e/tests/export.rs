@@ -105,7 +105,7 @@ fn bad_input_ends_an_export_with_the_cause_and_leaves_no_part_of_a_day() -> Resu
     let mut server = setup.start()?;
     let address = setup.address();
     expect(command(&harness::free_address()?, &[], &out)?, 1, "refused")?;
-    expect(command(&format!("{address}/api"), &[], &out)?, 1, "this route does not exist")?;
+    expect(command(&format!("{address}/api"), &[], &out)?, 1, "404")?;
     expect(command(&address, &[&format!("--token-file={}", token.display())], &out)?, 1, "check the token")?;
     expect(command(&address, &["--tenant=nobody"], &out)?, 1, "the tenant")?;
     expect(command(&address, &["--match=a{"], &out)?, 1, "--match")?;

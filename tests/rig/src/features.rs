@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 /// A cluster enables these only if `--tenants.file` or a flag requests them.
-const ON_REQUEST: [&str; 8] = [
+const ON_REQUEST: [&str; 9] = [
     "tenants",
     "more-rules",
     "homes",
@@ -14,6 +14,7 @@ const ON_REQUEST: [&str; 8] = [
     "retention-by-series",
     "takeover",
     "federated-rules",
+    "write-routing",
 ];
 
 /// The features that the node knows.

@@ -9,7 +9,9 @@ use super::blocked_queries::{self, BlockedQuery, RawBlockedQuery};
 use super::inherited_lists::DefaultList;
 use super::series_retention::{self, RawEntry};
 use super::values::{LimitValue, PositionedText, TextList};
-use super::{PairLabels, Permission, TENANT_LABEL, TenantConfig, TenantLimits, TenantToken, TenantsFile};
+use super::{
+    PairLabels, Permission, Routing, TENANT_LABEL, TenantConfig, TenantLimits, TenantToken, TenantsFile, USAGE_TENANT,
+};
 use crate::error::{TextError, TextPosition};
 use crate::glob::GlobPattern;
 use crate::raw::alerting::{RawAlerting, RawAlertmanager};
@@ -48,6 +50,8 @@ record! {
         operator_tokens: Vec<RawToken> = "operator_tokens" [];
         require_tenant: Option<bool> = "require_tenant" [];
         default_tenant: Option<PositionedText> = "default_tenant" [];
+        route_rule_objects: bool = "route_rule_objects" [];
+        record_usage: bool = "record_usage" [];
         defaults: RawSettings = "defaults" [];
         tenants: BTreeMap<PositionedText, RawTenant> = "tenants" [];
     }
@@ -59,6 +63,7 @@ record! {
         settings: RawSettings = inline [];
         extra_metric_relabel_configs: Vec<Option<RawRelabelConfig>> = "extra_metric_relabel_configs" [];
         extra_blocked_queries: Vec<Option<RawBlockedQuery>> = "extra_blocked_queries" [];
+        route_values: Vec<PositionedText> = "route_values" [];
         scrape_jobs: Vec<PositionedText> = "scrape_jobs" [];
         rule_files: Vec<PositionedText> = "rule_files" [];
         alertmanagers: Vec<Option<RawAlertmanager>> = "alertmanagers" [];
@@ -104,6 +109,8 @@ record! {
         name: String = "name" [];
         sha256: PositionedText = "sha256" [];
         rights: Vec<PositionedText> = "rights" [];
+        route_by: Option<PositionedText> = "route_by" [];
+        also_reads: Vec<PositionedText> = "also_reads" [];
     }
 }
 
@@ -149,6 +156,7 @@ impl RawFile {
         let default_list = series_retention::check(raw_list, self.defaults.at)?;
         unlisted.retention_by_series = default_list.clone();
         let mut tenants = BTreeMap::from([(TenantId::anonymous(), unlisted)]);
+        let mut routing = Routing { has_rule_objects: self.route_rule_objects, ..Routing::default() };
         for (name, raw) in &self.tenants {
             let id = match (self.tenant_id(name)?, &default_tenant) {
                 (id, Some(default)) if id.is_anonymous() => {
@@ -164,7 +172,12 @@ impl RawFile {
                 return reject(&[name.at], "the default tenant always uses all groups: remove its `groups`");
             }
             let mut tenant = raw.check(name.at, &self.defaults, &lists, dir)?;
-            tenant.allowed_source_tenants = self.grants(raw, default_tenant.as_ref())?;
+            tenant.allowed_source_tenants =
+                self.grants("allowed_source_tenants", &raw.allowed_source_tenants, default_tenant.as_ref())?;
+            for (token, raw) in tenant.tokens.iter_mut().zip(raw.tokens.iter().flatten()) {
+                token.also_reads = self.grants("also_reads", &raw.also_reads, default_tenant.as_ref())?;
+            }
+            raw.add_routes(&id, name.at, &mut routing)?;
             if raw.settings.retention_by_series.is_none() {
                 tenant.retention_by_series = default_list.clone();
             }
@@ -174,6 +187,20 @@ impl RawFile {
             return reject(&[self.at], "switched_off: true contradicts enabled: true and require_tenant: true");
         }
         self.check_unique()?;
+        if let Some(token) =
+            self.operator_tokens.iter().find(|one| one.route_by.is_some() || !one.also_reads.is_empty())
+        {
+            return reject(
+                &[token.at],
+                "route_by and also_reads are for the tokens of tenants, not for operator_tokens",
+            );
+        }
+        let usage_tenant = TenantId::new(USAGE_TENANT).filter(|_| self.record_usage && self.enabled);
+        if let Some(id) = &usage_tenant {
+            // No limit of `defaults` may cost the teams their graphs.
+            let tenant = tenants.entry(id.clone()).or_default();
+            tenant.limits = TenantLimits { retention: tenant.limits.retention, ..TenantLimits::default() };
+        }
         let operator_name = self.operator_name.as_ref().map(|name| self.tenant_id(name)).transpose()?;
         if let Some((name, text)) = operator_name.as_ref().zip(self.operator_name.as_ref()) {
             if !self.trust_header {
@@ -191,6 +218,8 @@ impl RawFile {
             require_tenant: self.require_tenant == Some(true),
             default_tenant,
             tenants,
+            routing,
+            usage_tenant,
             switched_off: self.switched_off,
             pause: None,
             are_grants_waiting: false,
@@ -205,7 +234,12 @@ impl RawFile {
     }
 
     /// A grant for an unlisted name is rejected, because it would open the data of whoever gets that name later.
-    fn grants(&self, owner: &RawTenant, default_tenant: Option<&TenantId>) -> Result<BTreeSet<TenantId>, TextError> {
+    fn grants(
+        &self,
+        key: &str,
+        names: &[PositionedText],
+        default_tenant: Option<&TenantId>,
+    ) -> Result<BTreeSet<TenantId>, TextError> {
         let stored_name = |name: &PositionedText| -> Result<TenantId, TextError> {
             let id = self.tenant_id(name)?;
             if default_tenant.map_or(id.is_anonymous(), |default| *default == id) {
@@ -213,13 +247,13 @@ impl RawFile {
             } else if self.tenants.contains_key(name) {
                 Ok(id)
             } else {
-                reject(&[name.at], format!("allowed_source_tenants has {id}, which is not listed under tenants"))
+                reject(&[name.at], format!("{key} has {id}, which is not listed under tenants"))
             }
         };
-        owner.allowed_source_tenants.iter().map(stored_name).collect()
+        names.iter().map(stored_name).collect()
     }
 
-    /// A token and a job each name one tenant.
+    /// A token, a job and a routed value each name one tenant.
     fn check_unique(&self) -> Result<(), TextError> {
         let mut hashes = HashMap::new();
         let of_tenants = self.tenants.values().flat_map(|tenant| tenant.tokens.iter().flatten());
@@ -228,11 +262,13 @@ impl RawFile {
                 return reject(&[*at], format!("this token is also in line {first}: make a new one for each entry"));
             }
         }
-        let mut jobs = HashMap::new();
+        let mut owners = HashMap::new();
         for (name, tenant) in &self.tenants {
-            for PositionedText { text, at } in &tenant.scrape_jobs {
-                if let Some(first) = jobs.insert(text, &name.text).filter(|first| **first != name.text) {
-                    return reject(&[*at], format!("the job {text:?} belongs to {first} and to {}", name.text));
+            let jobs = tenant.scrape_jobs.iter().map(|job| ("job", job));
+            let values = tenant.route_values.iter().map(|value| ("routed value", value));
+            for (kind, PositionedText { text, at }) in jobs.chain(values) {
+                if let Some(first) = owners.insert((kind, text), &name.text).filter(|first| **first != name.text) {
+                    return reject(&[*at], format!("the {kind} {text:?} belongs to {first} and to {}", name.text));
                 }
             }
         }
@@ -318,6 +354,22 @@ impl RawTenant {
             allowed_source_tenants: BTreeSet::new(),
             external_labels: self.external_labels(at)?,
         })
+    }
+
+    fn add_routes(&self, id: &TenantId, at: TextPosition, routing: &mut Routing) -> Result<(), TextError> {
+        if self.tokens.iter().flatten().any(|token| token.route_by.is_some()) {
+            routing.routers.insert(id.clone());
+        }
+        for value in &self.route_values {
+            if value.text.is_empty() {
+                return reject(&[value.at, at], "route_values cannot have an empty entry");
+            }
+            routing.by_value.insert(value.text.as_bytes().into(), routing.teams.len());
+        }
+        if !self.route_values.is_empty() {
+            routing.teams.push(id.clone());
+        }
+        Ok(())
     }
 
     fn external_labels(&self, at: TextPosition) -> Result<BTreeMap<String, String>, TextError> {
@@ -467,11 +519,19 @@ impl RawToken {
                 format!("{text:?} is not a right: use read, write, rules, admin, upload or backup"),
             ),
         };
-        Ok(TenantToken {
-            name: self.name.clone(),
-            sha256,
-            permissions: self.rights.iter().map(right).collect::<Result<_, _>>()?,
-        })
+        let permissions: BTreeSet<Permission> = self.rights.iter().map(right).collect::<Result<_, _>>()?;
+        if self
+            .route_by
+            .as_ref()
+            .is_some_and(|label| label.text.is_empty() || !permissions.contains(&Permission::Write))
+        {
+            return reject(&[self.at], "route_by needs the name of a label, and a token with the right write");
+        }
+        if !self.also_reads.is_empty() && !permissions.contains(&Permission::Read) {
+            return reject(&[self.at], "also_reads needs a token with the right read");
+        }
+        let route_by = self.route_by.as_ref().map(|label| label.text.as_str().into());
+        Ok(TenantToken { name: self.name.clone(), sha256, permissions, route_by, also_reads: BTreeSet::new() })
     }
 }
 

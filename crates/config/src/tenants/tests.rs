@@ -193,3 +193,31 @@ fn external_labels_of_a_tenant_override_and_remove_global_ones() {
     assert_eq!(file.external_labels(&id("a"), &global), Labels::from_pairs([("x", "own"), ("z", "3")]));
     assert_eq!(file.external_labels(&id("b"), &global), None);
 }
+
+#[test]
+fn routes_and_further_tenants_of_a_token_are_checked() {
+    let token = |keys: &str| format!("{{sha256: '{}', {keys}}}", "0".repeat(64));
+    let of_tenant = |keys: &str| format!("tenants: {{a: {{tokens: [{}]}}}}", token(keys));
+    for (text, expected) in [
+        ("tenants: {a: {route_values: [x]}, b: {route_values: [y, x]}}".to_owned(), "\"x\" belongs to a and to b"),
+        ("tenants: {a: {route_values: ['']}}".to_owned(), "route_values cannot have an empty entry"),
+        (of_tenant("rights: [read], route_by: namespace"), "the right write"),
+        (of_tenant("rights: [write], route_by: ''"), "the name of a label"),
+        (of_tenant("rights: [write], also_reads: [a]"), "the right read"),
+        (of_tenant("rights: [read], also_reads: [later]"), "also_reads has later, which is not listed"),
+        (format!("operator_tokens: [{}]", token("rights: [write], route_by: n")), "not for operator_tokens"),
+    ] {
+        let error = parse_tenants(&text, "").unwrap_err().to_string();
+        assert!(error.contains(expected), "{text}: {error}");
+    }
+}
+
+#[test]
+fn a_team_has_the_pairs_of_its_router() {
+    let token = format!("{{sha256: '{}', rights: [write], route_by: namespace}}", "0".repeat(64));
+    let router = format!("{{tokens: [{token}], ha_pairs: {{enabled: true, cluster_label: site}}}}");
+    let text = format!("enabled: true\ntenants: {{p: {router}, a: {{route_values: [x]}}, b: {{}}}}");
+    let file = parse_tenants(&text, "").unwrap();
+    let counts = ["a", "b", "p"].map(|name| file.pairs_of(&TenantId::new(name).unwrap()).count());
+    assert_eq!(counts, [1, 0, 1]);
+}

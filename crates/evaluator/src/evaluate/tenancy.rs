@@ -10,6 +10,14 @@ use tenants::{FairSemaphore, TENANT_LABEL, Tenants};
 use super::{EvaluateError, Evaluator};
 use crate::QueryCharge;
 
+/// Whose `max_samples_per_query` applies to a query that reads other tenants than its owner.
+#[derive(Clone, Copy)]
+pub(super) enum SampleLimit {
+    Lowest,
+    AtLeastOwners,
+    Owners,
+}
+
 impl Evaluator {
     /// Serves tenants in turn and applies their limits. The queue is a new one, which earlier clones do not share.
     pub fn with_tenants(self, tenants: Tenants) -> Evaluator {
@@ -29,7 +37,12 @@ impl Evaluator {
     /// For federated rules: the `max_samples_per_query` of the tenant that is given to [`Evaluator::evaluate`] applies if it
     /// is higher than that of a tenant that is read. Otherwise one small source would stop the alerts of all.
     pub fn with_owner_limit(self) -> Evaluator {
-        Evaluator { has_owner_limit: true, ..self }
+        Evaluator { sample_limit: SampleLimit::AtLeastOwners, ..self }
+    }
+
+    /// Only the `max_samples_per_query` of the tenant that is given to [`Evaluator::evaluate`] applies.
+    pub fn with_only_owner_limit(self) -> Evaluator {
+        Evaluator { sample_limit: SampleLimit::Owners, ..self }
     }
 
     /// For a process without the query API. [`Evaluator::register`] includes these metrics.
@@ -59,8 +72,12 @@ impl Evaluator {
     /// [`Evaluator::with_owner_limit`].
     pub fn samples_limit<'a>(&'a self, tenant: &'a TenantId) -> Option<(u64, &'a TenantId)> {
         let limit = |tenant| Some((self.tenants.limits(tenant).max_samples_per_query?, tenant));
-        let lowest = self.read_tenants(tenant).iter().filter_map(limit).min()?;
-        if self.has_owner_limit { Some(limit(tenant)?.max(lowest)) } else { Some(lowest) }
+        let lowest = || self.read_tenants(tenant).iter().filter_map(limit).min();
+        match self.sample_limit {
+            SampleLimit::Lowest => lowest(),
+            SampleLimit::AtLeastOwners => Some(limit(tenant)?.max(lowest()?)),
+            SampleLimit::Owners => limit(tenant),
+        }
     }
 
     pub(super) fn naming_tenant_limit(

@@ -53,7 +53,16 @@ struct FoldersState {
     /// Why the last listing of the top failed, if it did.
     error: Option<String>,
     /// The folders that tenants read by their name, or why they cannot be opened.
-    by_name: BTreeMap<String, Result<FollowedFolder, String>>,
+    by_name: BTreeMap<String, Result<FollowedFolder, FolderError>>,
+}
+
+/// Why a folder is not open.
+#[derive(Debug, thiserror::Error)]
+enum FolderError {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Panicked(#[from] tokio::task::JoinError),
 }
 
 struct FollowedFolder {
@@ -150,8 +159,8 @@ impl BucketFolders {
             let folder = name.clone();
             // Opening reads files, and a folder may be on a network file system.
             let opened = match tokio::task::spawn_blocking(move || this.open_source(Some(&folder))).await {
-                Ok(opened) => opened.map_err(|e| chain(&e)),
-                Err(panic) => Err(panic.to_string()),
+                Ok(opened) => opened.map_err(FolderError::from),
+                Err(panic) => Err(panic.into()),
             };
             let followed = opened.map(|source| FollowedFolder { _listing: source.start(first.clone()), source });
             self.state.lock().by_name.insert(name, followed);
@@ -214,7 +223,7 @@ impl BucketFolders {
         };
         for (folder, opened) in &state.by_name {
             if let Err(error) = opened {
-                add(Some(folder), format!("cannot be opened: {error}"), LISTING_ADVICE);
+                add(Some(folder), format!("cannot be opened: {}", chain(error)), LISTING_ADVICE);
             }
         }
         // Without `by_name`, the credentials need to allow only the configured folders.

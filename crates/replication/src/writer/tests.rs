@@ -245,3 +245,13 @@ fn reserved_bytes_count_as_bytes_in_flight() {
     writer.release(150);
     assert_eq!(writer.in_flight_bytes(), 0);
 }
+
+#[test]
+fn definitions_for_one_replica_do_not_postpone_the_resend_to_one_that_has_deferred() {
+    let mut writer = writer(Limits::default(), 3);
+    submit(&mut writer, 1, &[5]);
+    reply(&mut writer, 1, 2, PushReply::Need(vec![SeriesId(1)]));
+    writer.on_deferred(GROUP, 1);
+    writer.on_defined(GROUP, &id(2), batch(1, &[5]), at(0));
+    assert!(text(writer.tick(at(0))).contains(&"1 to n3 at 1".to_owned()));
+}

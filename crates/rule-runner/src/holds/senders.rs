@@ -70,19 +70,31 @@ impl SenderHolds {
         };
         let restored = Vec::from_iter(firing.iter().copied().filter(is_restored));
         let was_held = |alert: &Alert| alert.keep_firing_since.is_some_and(|since| since < shared.started_at);
-        if restored.iter().any(|alert| !sites.remembers_pushes(alert.active_at.to_ms()) || was_held(alert)) {
-            sites.assume_pushes(tenant);
-        }
-        let pairs = shared.tenants.current().tenants.get(tenant).and_then(|of| of.ha_pairs.clone());
+        let may_have_pushed =
+            restored.iter().any(|alert| !sites.remembers_pushes(alert.active_at.to_ms()) || was_held(alert));
+        let file = shared.tenants.current();
+        let failover_timeout = file.pairs_of(tenant).map(|pairs| pairs.failover_timeout).max();
         // In an old survey, the owner of a pair would look as if it were behind.
-        if has_waiting || backlog == Some(SenderBacklog::Possible) || pairs.is_some() && !firing.is_empty() {
-            sites.survey(tenant, Freshness::Newest).await;
-        } else if has_site_alerts {
-            sites.survey(tenant, Freshness::Usual).await;
+        let needs_newest =
+            has_waiting || backlog == Some(SenderBacklog::Possible) || failover_timeout.is_some() && !firing.is_empty();
+        let routers = Vec::from_iter(file.routers_of(tenant));
+        let mut is_complete = true;
+        for sender in [&routers[..], &[tenant]].concat() {
+            if may_have_pushed {
+                sites.assume_pushes(sender);
+            }
+            if needs_newest {
+                sites.survey(sender, Freshness::Newest).await;
+            } else if has_site_alerts {
+                sites.survey(sender, Freshness::Usual).await;
+            }
+            is_complete &= sites.complete_survey(sender).is_some();
         }
-        let complete = sites.complete_survey(tenant);
-        let unread_site_labels = if complete.is_none() && !restored.is_empty() { site_labels } else { Vec::new() };
-        let survey = complete.unwrap_or(last);
+        let unread_site_labels = if !is_complete && !restored.is_empty() { site_labels } else { Vec::new() };
+        let mut survey = sites.complete_survey(tenant).unwrap_or(last);
+        for router in routers {
+            survey = Arc::new(survey.with_sites_of(&sites.last_survey(router)));
+        }
         let has_backlog =
             backlog.is_some_and(|backlog| backlog == SenderBacklog::Expected || !survey.has_only_own_targets());
         SenderHolds {
@@ -94,7 +106,7 @@ impl SenderHolds {
             window: None,
             has_backlog,
             holds_absent: has_backlog && shared.backlogs.lock().holds_absent(tenant, at),
-            failover_timeout: pairs.map(|pairs| pairs.failover_timeout),
+            failover_timeout,
         }
     }
 

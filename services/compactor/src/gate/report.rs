@@ -1,4 +1,5 @@
-//! Shows what is announced and what was removed: as problems, and at `/api/v1/status/removals`.
+//! Shows what is announced and what was removed: as problems, and at `/api/v1/status/removals`. A tenant sees its
+//! own deletions at `/api/v1/status/deletions`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,10 +11,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bucket::tenant_of;
 use health::{Advice, Problem, ProblemName, Severity};
-use model::{DurationMs, TimestampMs, date};
+use model::{DurationMs, TenantId, TimestampMs, date};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tenant_access::Caller;
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -30,6 +32,8 @@ use crate::{Compactor, CompactorProgress};
 const LISTED_MAX: usize = 1000;
 /// Maximum number of characters of a deletion's selector in a response.
 const SELECTOR_CHARS_MAX: usize = 256;
+
+const NO_REPORT: &str = "this process has not listed the bucket yet, or another compactor removes the blocks";
 
 /// One removal, as shown to users. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +63,7 @@ struct Report {
     /// The body that all responses share.
     body: axum::body::Bytes,
     problems: Vec<Problem>,
+    deletions: BTreeMap<TenantId, Vec<serde_json::Value>>,
 }
 
 impl RemovalLine {
@@ -119,7 +124,11 @@ impl Compactor {
             "deletionCount": erasures.len(),
         });
         let body = json!({ "status": "success", "data": list }).to_string().into();
-        *shared.report.lock() = Some(Report { body, problems });
+        let mut deletions = BTreeMap::<TenantId, Vec<_>>::new();
+        for erasure in erasures {
+            deletions.entry(erasure.deleted.tenant.clone()).or_default().push(deletion_json(view, erasure));
+        }
+        *shared.report.lock() = Some(Report { body, problems, deletions });
     }
 }
 
@@ -182,10 +191,24 @@ impl Removals {
 
     fn list(&self) -> Response {
         let Some(body) = self.report.lock().as_ref().map(|report| report.body.clone()) else {
-            let text = "this process has not listed the bucket yet, or another compactor removes the blocks";
-            return error_response(StatusCode::CONFLICT, text);
+            return error_response(StatusCode::CONFLICT, NO_REPORT);
         };
         ([(header::CONTENT_TYPE, "application/json")], body).into_response()
+    }
+
+    fn list_deletions(&self, caller: &Caller) -> Response {
+        let tenant = match caller.tenant() {
+            Ok(tenant) => tenant,
+            Err(denied) => {
+                let body = json!({ "status": "error", "errorType": "bad_data", "error": denied.to_string() });
+                return as_json(denied.status(), &body);
+            }
+        };
+        let report = self.report.lock();
+        let Some(report) = report.as_ref() else { return error_response(StatusCode::CONFLICT, NO_REPORT) };
+        let own = report.deletions.get(tenant).map_or(&[][..], Vec::as_slice);
+        let data = json!({ "deletions": &own[..own.len().min(LISTED_MAX)], "deletionCount": own.len() });
+        as_json(StatusCode::OK, &json!({ "status": "success", "data": data }))
     }
 
     /// Requests the end of the wait. Responds with the list of the affected removals.
@@ -200,9 +223,10 @@ impl Removals {
 }
 
 impl CompactorProgress {
-    /// The routes of `narthex tool removals`. Only operators may use them.
+    /// The routes of `narthex tool removals`, which are for operators, and that of a tenant's deletions.
     pub fn removal_routes(&self, has_admin_api: bool) -> Router {
         let listed = Arc::clone(&self.removals);
+        let of_tenant = Arc::clone(&self.removals);
         let ended = Arc::clone(&self.removals);
         let end_wait = move || async move {
             if has_admin_api {
@@ -213,6 +237,10 @@ impl CompactorProgress {
         };
         Router::new()
             .route("/api/v1/status/removals", get(move || async move { listed.list() }))
+            .route(
+                "/api/v1/status/deletions",
+                get(move |caller: Caller| async move { of_tenant.list_deletions(&caller) }),
+            )
             .route("/api/v1/admin/removals/now", post(end_wait))
     }
 }

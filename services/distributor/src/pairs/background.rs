@@ -193,7 +193,7 @@ impl Distributor {
     }
 
     async fn write_due(self: &Arc<Distributor>, due: &Due<HeldRequest>) -> Result<(), WriteRejection> {
-        let HeldRequest { message, body } = due.request.clone();
+        let HeldRequest { message, body, route_by } = due.request.clone();
         let plan = due.plan.clone();
         let malformed = |error: remote_write::SnappyError| AppendError::Malformed(error.to_string());
         let mut share = self.budget.reservation(&due.tenant);
@@ -230,9 +230,9 @@ impl Distributor {
                     outcome
                 }
             };
-            this.count(&tenant.id, &outcome);
+            this.count(tenant, &outcome);
             Ok(())
         };
-        self.clone().on_thread(self.states.get(&due.tenant), len, work).await
+        self.clone().on_thread(self.states.for_request(&due.tenant, route_by.as_ref()), len, work).await
     }
 }

@@ -1,3 +1,4 @@
+use model::TenantId;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 

@@ -125,6 +125,8 @@ pub(super) async fn add(node: &mut RunningNode, flags: &QuerierFlags) -> anyhow:
         node.parts.services.add_service(querier::QueryListsService::server(member.own.cluster.clone(), &api));
     }
     flags.api.raw_reads.serve_store_api(&api, &node.flags.web, &node.access, &node.listeners_closed).await?;
+    let recording = api.clone().record_usage(node.writer(), node.stopped.clone());
+    task::spawn_loop("usage series of tenants", &node.stopped, recording);
     node.route(api.router());
     Ok(())
 }

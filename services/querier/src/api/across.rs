@@ -1,17 +1,17 @@
 //! What a request reads: its tenant, or several as one.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use evaluator::{AcrossTenants, Evaluator, NamedTenant};
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use global_view::ViewScope;
-use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange};
+use model::{ExemplarSeries, Matcher, TenantId, TimeRange};
 use storage::Queryable;
 use tenant_access::Caller;
 
 use super::error::ApiError;
 use super::form::Form;
+use super::metadata::{self, Families};
 use super::{Api, global, held};
 use crate::{ExemplarSource, MetadataSource};
 
@@ -26,8 +26,9 @@ pub(crate) fn store(api: &Api, caller: &Caller, store: Arc<dyn Queryable>) -> Ar
     }
 }
 
-/// `evaluator` with the limits of all tenants of the caller.
+/// `evaluator` with the limits of all tenants of the caller, or with those of a guest's own.
 pub(crate) fn evaluator(caller: &Caller, evaluator: Evaluator) -> Evaluator {
+    let evaluator = if caller.is_guest() { evaluator.with_only_owner_limit() } else { evaluator };
     if caller.is_cross_tenant() { evaluator.across(caller.tenants()) } else { evaluator }
 }
 
@@ -72,23 +73,17 @@ pub(crate) async fn exemplars(
 
 /// The metadata of the caller's tenants. Metadata that several tenants have is listed once.
 pub(crate) async fn metadata(
+    api: &Api,
     caller: &Caller,
     source: &dyn MetadataSource,
     family: Option<&str>,
     missing: &storage::Missing,
-) -> BTreeMap<String, Vec<Metadata>> {
-    if let [tenant] = caller.tenants() {
-        return source.metadata(tenant, family, missing).await;
-    }
-    let mut all: BTreeMap<String, Vec<Metadata>> = BTreeMap::new();
-    let request = |tenant| source.metadata(tenant, family, missing);
+) -> Families {
+    let mut all = Families::new();
+    let request = |tenant| metadata::of_tenant(api, source, tenant, family, missing).boxed();
     let mut responses = stream::iter(caller.tenants()).map(request).buffered(CONCURRENT_TENANTS_MAX).boxed();
     while let Some(families) = responses.next().await {
-        for (family, mut found) in families {
-            let known = all.entry(family).or_default();
-            found.retain(|metadata| !known.contains(metadata));
-            known.append(&mut found);
-        }
+        metadata::merge(&mut all, families);
     }
     all
 }

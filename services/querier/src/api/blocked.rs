@@ -16,7 +16,7 @@ const BLOCKED: &str = "the request has been blocked by the cluster administrator
 pub(crate) async fn check(api: &Api, form: &Form, text: &[u8], expr: Expr) -> Result<Expr, ApiError> {
     let file = api.evaluator.tenants().current();
     let caller = form.caller.clone();
-    if caller.tenants().iter().all(|tenant| file.blocked_queries(tenant).is_empty()) {
+    if caller.answerable().iter().all(|tenant| file.blocked_queries(tenant).is_empty()) {
         return Ok(expr);
     }
     let text = String::from_utf8_lossy(text).into_owned();
@@ -30,7 +30,7 @@ pub(crate) async fn check(api: &Api, form: &Form, text: &[u8], expr: Expr) -> Re
             dashboard: origin.dashboard.as_deref(),
             panel: origin.panel.as_deref(),
         };
-        let mut entries = caller.tenants().iter().flat_map(|tenant| file.blocked_queries(tenant));
+        let mut entries = caller.answerable().iter().flat_map(|tenant| file.blocked_queries(tenant));
         match entries.find(|entry| entry.matches(query)).map(|entry| entry.reason.as_str()) {
             None => Ok(expr),
             Some("") => Err(ApiError::new(ErrorType::BadData, BLOCKED)),
@@ -52,7 +52,7 @@ pub(crate) async fn check_selector(api: &Api, form: &Form, text: &[u8]) -> Resul
 /// Rejects a blocked remote read query. It is compared as `{__name__="up",job="a"}`, like Mimir, and as `up{job="a"}`.
 pub(crate) async fn check_matchers(api: &Api, form: &Form, matchers: &[Matcher]) -> Result<(), ApiError> {
     let file = api.evaluator.tenants().current();
-    if form.caller.tenants().iter().all(|tenant| file.blocked_queries(tenant).is_empty()) {
+    if form.caller.answerable().iter().all(|tenant| file.blocked_queries(tenant).is_empty()) {
         return Ok(());
     }
     check_selector(api, form, deletions::selector(matchers).as_bytes()).await?;

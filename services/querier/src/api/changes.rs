@@ -31,7 +31,8 @@ pub(crate) async fn changes(api: &Api, form: &Form) -> ApiResult {
     let deadline = Instant::now() + params::timeout(form, api.options.query_timeout)?;
     let limit = params::limit(form)?.unwrap_or(DEFAULT_LIMIT);
     let (start, end) = range(form)?;
-    QueryLimits::new(api, &form.caller).check_length(end - start)?;
+    let limits = QueryLimits::new(api, &form.caller);
+    limits.check_length(end - start)?;
     let text = form.get("match[]");
     if form.all("match[]").count() != 1 || text.len() > SELECTOR_BYTES_MAX {
         let problem = format!("expected one selector of at most {SELECTOR_BYTES_MAX} bytes");
@@ -46,7 +47,7 @@ pub(crate) async fn changes(api: &Api, form: &Form) -> ApiResult {
     let inquiry = reasons::inquiry(api, form, &view, &evaluator, deadline)?;
     let find = async {
         let metadata = match &api.sources.metadata {
-            Some(source) => across::metadata(&form.caller, &**source, None, &storage::Missing::new()).await,
+            Some(source) => across::metadata(api, &form.caller, &**source, None, &storage::Missing::new()).await,
             None => BTreeMap::new(),
         };
         inquiry.changes(ChangesQuery { matchers, start, end, metadata }).await
@@ -60,7 +61,7 @@ pub(crate) async fn changes(api: &Api, form: &Form) -> ApiResult {
         found.map_err(|_| ApiError::new(ErrorType::Timeout, "the comparison timed out: narrow the selector"))?;
     let found = found.ok_or(QueryError::Canceled)??;
     let mut warnings = view.check(&found.missing)?;
-    warnings.extend(found.warnings);
+    warnings.extend(found.warnings.into_iter().map(|warning| limits.naming_key_in_warning(warning)));
     let mut rows = found.rows;
     if rows.len() > limit {
         rows.truncate(limit);

@@ -59,7 +59,7 @@ pub(crate) async fn limits(api: &Api, form: &Form) -> ApiResult {
 }
 
 /// One status for each tenant that is `listed` or `held`.
-fn sum_of_groups(listed: Vec<TenantId>, held: Vec<TenantStatus>) -> Vec<TenantStatus> {
+pub(super) fn sum_of_groups(listed: Vec<TenantId>, held: Vec<TenantStatus>) -> Vec<TenantStatus> {
     let empty = |tenant| TenantStatus { tenant, series: 0, exemplars: 0, metadata: 0, rejected: Vec::new() };
     let mut sums = BTreeMap::new();
     for part in listed.into_iter().map(empty).chain(held) {
@@ -99,11 +99,19 @@ fn put_tenant(out: &mut Vec<u8>, status: &TenantStatus, file: &TenantsFile, memo
         (",\"metadataLimit\":", limits.max_metadata),
         (",\"ruleGroupsLimit\":", limits.max_rule_groups),
         (",\"samplesPerQueryLimit\":", limits.max_samples_per_query),
+        (",\"seriesPerQueryLimit\":", limits.max_series_per_query),
+        (",\"concurrentQueriesLimit\":", limits.max_concurrent_queries),
     ] {
         number(out, before, value.unwrap_or(0));
     }
-    out.extend_from_slice(b",\"retention\":");
-    put_text(out, &limits.retention.map(|retention| retention.to_string()).unwrap_or_default());
+    for (before, duration) in [
+        (",\"queryRangeLimit\":", limits.max_query_range),
+        (",\"queryTimeout\":", limits.query_timeout),
+        (",\"retention\":", limits.retention),
+    ] {
+        out.extend_from_slice(before.as_bytes());
+        put_text(out, &duration.map(|duration| duration.to_string()).unwrap_or_default());
+    }
     out.extend_from_slice(b",\"refused\":");
     put_list(out, b"[]", &status.rejected, put_rejected);
     put_budgets(out, &memory.usage_of(&status.tenant));

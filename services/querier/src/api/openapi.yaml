@@ -1892,6 +1892,34 @@ paths:
       tags: [status]
       summary: Lists announced and past removals of blocks, and deletions
       responses: {"200": {$ref: "#/components/responses/Removals"}, default: {$ref: "#/components/responses/Error"}}
+  /api/v1/status/deletions:
+    parameters: [{$ref: "#/components/parameters/tenant"}]
+    get:
+      operationId: deletions
+      tags: [status]
+      summary: Lists the deletions of the tenant
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf: [{$ref: "#/components/schemas/Success"}]
+                required: [data]
+                properties:
+                  data:
+                    type: object
+                    required: [deletions, deletionCount]
+                    properties:
+                      deletions:
+                        type: array
+                        items:
+                          type: object
+                          required: [state]
+                          properties: {state: {enum: [hidden, recent, erased]}}
+                          additionalProperties: true
+                      deletionCount: {type: integer}
+        default: {$ref: "#/components/responses/Error"}
   /api/v1/status/retention:
     post:
       operationId: previewRetention
@@ -1956,6 +1984,7 @@ paths:
                       enabled: {type: boolean}
                       operator: {type: boolean}
                       anonymous: {type: boolean, description: "Present if tenants are enabled, and the request has no credentials and names no tenant."}
+                      alsoReads: {type: array, items: {type: string}, description: "The further tenants that the token may query."}
                       canReadAll: {type: boolean, description: "Present if the credentials may send X-Scope-OrgID: @all."}
                       default: {type: string}
                       tenants:

@@ -116,7 +116,7 @@ impl QueryTracker {
         let text = text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into();
         let cancel = Arc::new(Notify::new());
         let reads_all = caller.reads_all();
-        let tenants: &[TenantId] = if reads_all { &[] } else { caller.tenants() };
+        let tenants: &[TenantId] = if reads_all { &[] } else { caller.answerable() };
         let query = Query { text, reads_all, tenants: tenants.into() };
         let started_at = process::clock::now();
         let started = Instant::now();

@@ -36,7 +36,7 @@ fn lowest<T: Ord>(file: &TenantsFile, tenants: &[TenantId], key: fn(TenantLimits
 impl QueryLimits {
     pub(crate) fn new(api: &Api, caller: &Caller) -> QueryLimits {
         let file = api.evaluator.tenants().current();
-        let tenants = caller.tenants();
+        let tenants = caller.answerable();
         QueryLimits {
             range: lowest(&file, tenants, |limits| limits.max_query_range),
             series: lowest(&file, tenants, |limits| limits.max_series_per_query)
@@ -108,6 +108,14 @@ impl QueryLimits {
                 ApiError::new(ErrorType::Timeout, format!("{error}: query_timeout of tenant {tenant} is {value}"))
             }
             _ => error,
+        }
+    }
+
+    /// Like [`QueryLimits::naming_key`], for a warning that ends with the error of a query.
+    pub(crate) fn naming_key_in_warning(&self, warning: String) -> String {
+        match (&self.series, warning.strip_suffix(&QueryError::TooManySeries.to_string())) {
+            (Some(limit), Some(start)) => format!("{start}{}", too_many_series(limit).text),
+            _ => warning,
         }
     }
 

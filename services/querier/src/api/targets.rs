@@ -342,7 +342,7 @@ pub(crate) async fn metadata(api: &Api, form: &Form) -> ApiResult {
     let named = (!family.is_empty()).then_some(family.as_str());
     let Some(source) = &api.sources.metadata else { return Err(ApiError::missing("metadata in this role")) };
     let missing = storage::Missing::new();
-    let found = super::across::metadata(&form.caller, &**source, named, &missing).await;
+    let found = super::across::metadata(api, &form.caller, &**source, named, &missing).await;
     let bound = |n: Option<i64>| n.and_then(|n| usize::try_from(n).ok());
     let families_max = bound(limit).unwrap_or(usize::MAX);
     let per_family_max = bound(per_family).filter(|n| *n > 0).unwrap_or(usize::MAX);

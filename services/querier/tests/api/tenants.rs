@@ -650,6 +650,9 @@ async fn the_series_of_queries_and_remote_reads_are_limited_but_not_those_of_rul
             assert_eq!(get(&router, "a", &format!("{route}&query=sum(x)")).await["error"].as_str(), error, "{route}");
         }
         assert_eq!(remote_read_error(&router, "a", 1000).await.as_deref(), error);
+        assert_eq!(get(&router, "a", "status/limits").await["data"]["tenants"][0]["seriesPerQueryLimit"], max);
+        let changes = get(&router, "a", "changes?match[]=x&start=0&end=60").await.to_string();
+        assert_eq!(changes.contains("max_series_per_query of tenant a"), error.is_some(), "{changes}");
         let expr = promql::parse_expr("x", &promql::ParseOptions::STABLE).unwrap();
         let params = promql_engine::QueryParams::instant(model::TimestampMs(0));
         evaluator.evaluate(&id("a"), &expr, params, Duration::from_secs(60)).await.unwrap();

@@ -55,7 +55,7 @@ const PLAIN_ROUTES: &str = "
     /api/v1/status/flags/given /api/v1/status/limits /api/v1/status/pairs /api/v1/status/problems
     /api/v1/status/queries /api/v1/status/queries/{id}/cancel /api/v1/status/runtimeinfo /api/v1/status/self_metrics
     /api/v1/status/tenants /api/v1/status/tsdb /api/v1/status/tsdb/blocks /api/v1/status/walreplay
-    /api/v1/status/removals /api/v1/admin/removals/now
+    /api/v1/status/removals /api/v1/status/deletions /api/v1/admin/removals/now
     /api/v1/status/senders /api/v1/status/usage /api/v1/upload/limits /api/v1/upload/block/{block}/check
     /api/v1/backup /api/v1/backup/blocks/{block} /api/v1/backup/blocks/{block}/{*path}
     /api/v1/import/prometheus/metrics/{*labels}

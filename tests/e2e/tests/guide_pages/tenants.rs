@@ -7,6 +7,7 @@ use e2e::cluster::PATIENCE;
 use e2e::narthex::Setup;
 use e2e::process::Process;
 use e2e::wait;
+use sha2::{Digest, Sha256};
 
 use super::{CARDINALITY, Examples, command};
 use crate::documents::code_after;
@@ -76,14 +77,20 @@ fn one_prometheus_writes_to_several_tenants() -> Result<()> {
     let folder = site.examples.tool.path("prometheus");
     let Some(prometheus) = Setup::prometheus(&folder)? else { return Ok(()) };
     fs::create_dir_all(&folder)?;
-    for file in TEAMS.map(|team| format!("{team}.token")) {
-        fs::copy(site.examples.tool.path(&file), folder.join(&file))?;
-    }
+    let printed = site.examples.check("narthex tool token --name=shared --rights=write", "sha256")?;
+    let token = printed.lines().find(|line| line.starts_with("narthex_")).context("no token")?;
+    fs::write(folder.join("shared.token"), token)?;
+    let (_, recipe) = TENANTS.split_once("## Write from one Prometheus").context("the guide has the recipe")?;
+    let tenants =
+        code_after(recipe, "Give its token", "yaml")?.replace("5d41402a…", &harness::hex(&Sha256::digest(token)));
+    fs::write(site.examples.tool.path("tenants.new"), format!("enabled: true\n{tenants}"))?;
+    fs::rename(site.examples.tool.path("tenants.new"), site.examples.tool.path("tenants.yml"))?;
+    site.check("curl -u alice -X POST localhost:9090/-/reload", "")?;
     let targets = ["namespace: shop", "namespace: checkout", "namespace: search", "namespace: shop-test", "node: n"]
         .map(|label| format!("{{targets: ['narthex:9090'], labels: {{{label}}}}}"));
     let job =
         format!("scrape_configs: [{{job_name: j, scrape_interval: 1s, static_configs: [{}]}}]", targets.join(","));
-    let config = code_after(TENANTS, "## Write from one Prometheus", "yaml")?.to_owned() + &job;
+    let config = code_after(recipe, "The sender needs", "yaml")?.to_owned() + &job;
     let _prometheus = prometheus.with_config(&site.examples.localise(&config)).start()?;
 
     let verify = command(TENANTS, "count by (__tenant_id__, namespace)")?;
@@ -91,8 +98,8 @@ fn one_prometheus_writes_to_several_tenants() -> Result<()> {
         r#""team-a","namespace":"shop""#,
         r#""team-a","namespace":"checkout""#,
         r#""team-b","namespace":"search""#,
-        r#""team-b","namespace":"shop-test""#,
-        r#""team-b""#,
+        r#""platform","namespace":"shop-test""#,
+        r#""platform""#,
     ] {
         site.until(&verify, &format!("{{\"__tenant_id__\":{labels}}}"))?;
     }

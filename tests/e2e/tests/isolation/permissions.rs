@@ -22,6 +22,18 @@ use super::{ALICE, USERS};
 const SECURITY: &str = include_str!("../../../../docs/operate/security.md");
 const PERMISSIONS: [&str; 6] = ["read", "write", "rules", "admin", "upload", "backup"];
 const OTLP: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
+/// The routes that `also_reads` opens.
+const FOR_GUESTS: [&str; 9] = [
+    "query",
+    "query_range",
+    "query_exemplars",
+    "format_query",
+    "parse_query",
+    "series",
+    "labels",
+    "label/{name}/values",
+    "metadata",
+];
 /// Each role accepts them.
 const FLAGS: [&str; 8] = [
     "--log.level=debug",
@@ -43,6 +55,10 @@ enum Caller {
     Token(&'static str),
     /// A token of the tenant `b` with all permissions, which names `a`.
     OtherTenant,
+    /// The same, with `a` in its `also_reads`.
+    Guest,
+    /// The same, with `route_by`, while `a` has `route_values`.
+    Router,
     Operator,
 }
 
@@ -66,7 +82,8 @@ impl Mode {
         let mut all = vec![(Caller::Anonymous, Vec::new()), (Caller::ForeignPage, page)];
         if self.has_tenants() {
             all.extend(PERMISSIONS.map(|right| (Caller::Token(right), vec![bearer(right)])));
-            all.push((Caller::OtherTenant, vec![bearer("b"), ("X-Scope-OrgID", "a".to_owned())]));
+            let others = [(Caller::OtherTenant, "b"), (Caller::Guest, "guest"), (Caller::Router, "router")];
+            all.extend(others.map(|(caller, token)| (caller, vec![bearer(token), ("X-Scope-OrgID", "a".to_owned())])));
         }
         all.push((Caller::Operator, operator));
         all
@@ -77,12 +94,13 @@ impl Mode {
     }
 
     fn flags(self, folder: &Path) -> Result<Vec<String>> {
-        let token = |name: &str, rights: &str| {
-            format!("{{name: {name}, sha256: '{}', rights: [{rights}]}}", harness::hex(&Sha256::digest(name)))
+        let token = |name: &str, rights: &str, keys: &str| {
+            format!("{{name: {name}, sha256: '{}', rights: [{rights}], {keys}}}", harness::hex(&Sha256::digest(name)))
         };
-        let of_a = PERMISSIONS.map(|right| token(right, right)).join(", ");
-        let of_b = token("b", &PERMISSIONS.join(", "));
-        let tenants = format!("tenants: {{a: {{tokens: [{of_a}]}}, b: {{tokens: [{of_b}]}}}}");
+        let of_a = PERMISSIONS.map(|right| token(right, right, "")).join(", ");
+        let of_b = [("b", ""), ("guest", "also_reads: [a]"), ("router", "route_by: namespace")];
+        let of_b = of_b.map(|(name, keys)| token(name, &PERMISSIONS.join(", "), keys)).join(", ");
+        let tenants = format!("tenants: {{a: {{tokens: [{of_a}], route_values: [x]}}, b: {{tokens: [{of_b}]}}}}");
         std::fs::write(folder.join("tenants.yml"), format!("enabled: true\n{}\n{tenants}\n", operator::ENTRY))?;
         std::fs::write(folder.join("web.yml"), USERS)?;
         let mut flags = FLAGS.map(str::to_owned).to_vec();
@@ -133,8 +151,8 @@ impl Row {
             (Caller::Anonymous, Mode::TenantsAndUsers) => self.without_token.starts_with("yes, even with users"),
             (Caller::Anonymous, Mode::Users) => self.without_token.ends_with("public probes"),
             (Caller::Token(right), _) => is_open || self.needs.contains(&format!("`{right}`")),
-            (Caller::OtherTenant, _) if is_open => return None,
-            (Caller::OtherTenant, _) => false,
+            (Caller::OtherTenant | Caller::Guest | Caller::Router, _) if is_open => return None,
+            (Caller::OtherTenant | Caller::Guest | Caller::Router, _) => false,
         })
     }
 }
@@ -165,6 +183,9 @@ fn check_http(name: &str, address: &str, log: &str, mode: Mode) -> Result<()> {
             for method in row.methods.split(", ") {
                 for (caller, headers) in mode.callers() {
                     let Some(expected) = row.admits(caller, mode) else { continue };
+                    let is_for_guests =
+                        route.split_once("/api/v1/").is_some_and(|(_, name)| FOR_GUESTS.contains(&name));
+                    let expected = expected || caller == Caller::Guest && is_for_guests;
                     if expected && route == "/-/quit" {
                         continue;
                     }
@@ -183,6 +204,10 @@ fn check_http(name: &str, address: &str, log: &str, mode: Mode) -> Result<()> {
                 }
             }
         }
+    }
+    for path in ["/api/v1/unknown", "/api/v1/status/unknown"].into_iter().filter(|_| mode.has_tenants()) {
+        let status = status(address, "GET", path, &vec![bearer("read")])?;
+        failures.extend((status != 404).then(|| format!("GET {path}: a tenant gets {status}")));
     }
     ensure!(failures.is_empty(), "{name}, {mode:?}:\n{}", failures.join("\n"));
     Ok(())

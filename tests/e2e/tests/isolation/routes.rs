@@ -176,6 +176,8 @@ fn reads_of(route: &str) -> Option<Vec<Read>> {
         "status/usage" => vec![get("limit=1000", &["only_WORD"])],
         // A restart empties the list. Until then, the names of tokens would show a leak.
         "status/senders" => vec![get("", &["connections"])],
+        // A compactor lists the bucket only after a while. A response with the deletions of others would show a leak.
+        "status/deletions" => vec![get("", &["status"])],
         "status/queries" => vec![get("", &["running"])],
         "status/limits" | "status/tenants" => vec![get("", &["\"TENANT\""])],
         "status/pairs" => vec![get("", &["pair-WORD"])],

@@ -74,6 +74,8 @@ struct Queue {
     started: BTreeSet<u64>,
     /// The tenant's `max_concurrent_queries`, when its last query arrived.
     started_max: Option<u64>,
+    /// Whether the busy queries of all tenants filled the node, before the last change of this queue.
+    is_node_full: bool,
     /// Since when each query has been busy, keyed by its number.
     busy: BTreeMap<u64, Instant>,
     /// Queries that have succeeded while others waited, since one was last slow. Each raises the limit by one. While no
@@ -168,7 +170,9 @@ impl QueryGate {
 
     /// Applies `change` to the tenant's queue, and starts the queries that then fit.
     fn update(&self, state: &mut State, tenant: &TenantId, change: impl FnOnce(&mut Queue)) {
+        let busy_count: usize = state.queues.values().map(|queue| queue.busy.len()).sum();
         let queue = state.queues.entry(tenant.clone()).or_default();
+        queue.is_node_full = busy_count >= self.limits.busy_max_after(queue.quick_count);
         let now = Instant::now();
         let has_slow_query = queue.busy.values().any(|since| now - *since >= SLOW_AFTER);
         change(queue);
@@ -210,8 +214,8 @@ impl QueryGate {
     }
 
     fn record_overload(&self, queue: &mut Queue) {
-        // A tenant that waits for its own limit shows no overload of the node.
-        if queue.started_max.is_some_and(|max| queue.started.len() as u64 + 1 >= max) {
+        // A tenant that waits for its own limit shows no overload, unless the node is full too.
+        if !queue.is_node_full && queue.started_max.is_some_and(|max| queue.started.len() as u64 + 1 >= max) {
             return;
         }
         if queue.overloaded_since.get_or_insert_with(Instant::now).elapsed() >= REPORT_AFTER {

@@ -200,3 +200,16 @@ async fn the_limit_of_a_tenant_counts_idle_queries_and_is_no_overload() {
     drop(second.await.unwrap());
     assert!(gate.state.lock().queues.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_full_node_is_overloaded_although_each_tenant_has_a_limit() {
+    let gate = gate(4);
+    let tenants = ["a", "a", "b", "b"].map(tenant);
+    let _busy = join_all(tenants.iter().map(|tenant| gate.enter_within(tenant, 1000, Some(2)))).await;
+    let mut waiting = Box::pin(gate.enter_within(&tenants[0], 1000, Some(2)));
+    assert!(waiting.as_mut().now_or_never().is_none());
+    for _ in 0..5 {
+        assert!(timeout(10 * SECOND, gate.enter_within(&tenants[0], 1000, Some(2))).await.is_err());
+    }
+    assert_eq!(problems(&gate), ["NarthexQueriesOverloaded"]);
+}

@@ -1,0 +1,83 @@
+//! `route_by` of a token: writes each series of a request to the tenant that lists the value of its label.
+//!
+//! HA deduplication has already happened, in the token's tenant. Each tenant's part then takes the usual way through
+//! its own relabelling and limits. A limit rejects samples of its part, and only a failure fails the request.
+
+mod rate;
+mod split;
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use model::{DurationMs, TimestampMs};
+use storage::{AppendError, SampleSource};
+
+use crate::Distributor;
+use crate::tenancy::TenantState;
+use crate::write::{StoreOutcome, TenantWrite, WriteRejection};
+pub(crate) use rate::{RateAllowance, RateLimited, RoutedRate};
+use split::TenantPart;
+
+/// A request whose newest sample is older is part of a backlog. Senders flush within seconds.
+const BACKLOG_AGE: DurationMs = DurationMs::secs(30);
+
+impl Distributor {
+    pub(crate) async fn store_routed(
+        &self,
+        sender: &TenantState,
+        label: &str,
+        write: TenantWrite<'_>,
+        samples: &(impl SampleSource + Sync),
+    ) -> Result<StoreOutcome, WriteRejection> {
+        let file = self.tenancy.tenants.current();
+        let parts = split::split(samples, &sender.id, label, &file.routing).map_err(AppendError::Malformed)?;
+        let is_backlog =
+            parts.iter().filter_map(TenantPart::newest).max().is_some_and(|at| write.now - at > BACKLOG_AGE);
+        let states: Vec<Arc<TenantState>> = parts.iter().map(|part| self.states.get(&part.tenant)).collect();
+        let allowances = Vec::from_iter(states.iter().map(|state| self.allowance(state, is_backlog, write.now)));
+        let writes = parts
+            .iter()
+            .zip(&allowances)
+            .map(|(part, allowance)| self.relabel_and_write(&part.tenant, write, part, allowance.as_ref()));
+        // The sender repeats the whole request after a failure, so nothing is counted unless all parts are written.
+        let results = Result::<Vec<_>, _>::from_iter(join_all(writes).await);
+        let results = results.inspect_err(|error| self.record_failure(&sender.id, write.client, error))?;
+
+        // Rulers follow the sender by the writes of its own tenant, even if all its series are routed.
+        self.tenancy.writes.record_stored(&sender.id, write.client, 0);
+        let mut total = StoreOutcome::default();
+        for (((part, state), allowance), mut stored) in parts.iter().zip(&states).zip(&allowances).zip(results) {
+            let outcome = &mut stored.outcome;
+            allowance.iter().for_each(|allowance| allowance.charge(outcome.stored_samples));
+            self.record_stored(&state.id, write.client, outcome);
+            self.states.record_lag(state, part.first().map(|first| write.now - first), outcome);
+            total.outcome.stored_samples += outcome.stored_samples;
+            // The caller takes the start zeros out of the total.
+            outcome.stored_samples = outcome.stored_samples.saturating_sub(part.zero_count);
+            self.count(state, outcome);
+            self.states.count_dropped(state, stored.dropped_samples);
+            total.outcome.stored_histograms += outcome.stored_histograms;
+            total.outcome.stored_exemplars += outcome.stored_exemplars;
+            total.outcome.rejections.append(&mut outcome.rejections);
+            total.outcome.limited_series.append(&mut outcome.limited_series);
+            if let Some(dropped) = stored.dropped_samples {
+                *total.dropped_samples.get_or_insert(0) += dropped;
+            }
+        }
+        Ok(total)
+    }
+
+    /// `None` if the tenant has no rate limit.
+    fn allowance<'a>(&self, team: &'a TenantState, is_backlog: bool, now: TimestampMs) -> Option<RateAllowance<'a>> {
+        let (max, share) = self.states.limit_and_share(&team.id)?;
+        let tenants = &self.tenancy.tenants;
+        // Nodes share a limit by their current rates, which say nothing about the time of a backlog's samples.
+        let is_shared = !team.routed_rate.is_catching_up(is_backlog, now);
+        let rate = if is_shared { tenants.rates().admitted(&team.id, share) } else { max as f64 };
+        let name = tenants.current().name(&team.id).to_owned();
+        Some(team.routed_rate.allowance(name, max, rate, self.accepted(now)))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,207 @@
+//! `max_samples_per_second` for routed samples.
+//!
+//! The excess is rejected for good, because a retry would stall all tenants of the sender. So the limit counts samples
+//! by the minute of their timestamp: a backlog that arrives at once is no faster than it was scraped.
+
+use std::collections::BTreeMap;
+
+use model::{DurationMs, Labels, Metadata, SampleValue, SeriesId, TimeRange, TimestampMs};
+use parking_lot::Mutex;
+use storage::{Appender, RejectReason, SampleSource};
+
+const MINUTE: DurationMs = DurationMs::mins(1);
+
+/// The routed samples that this node has stored for one tenant.
+#[derive(Default)]
+pub(crate) struct RoutedRate {
+    /// By minute since 1970. Has only minutes that the writer accepts. No other lock is taken while it is held.
+    stored: Mutex<BTreeMap<i64, u64>>,
+    backlog_at: Mutex<Option<TimestampMs>>,
+}
+
+/// What one request may store for a tenant.
+pub(crate) struct RateAllowance<'a> {
+    rate: &'a RoutedRate,
+    tenant_name: String,
+    samples_per_second_max: u64,
+    per_minute: u64,
+    accepted: TimeRange,
+    /// The minutes that the request has samples of. Held during a walk.
+    minutes: Mutex<BTreeMap<i64, MinuteAllowance>>,
+}
+
+struct MinuteAllowance {
+    /// Fixed by the first walk, so that each walk passes the same samples.
+    available: u64,
+    left_in_walk: u64,
+    /// The most that a walk has passed. A walk for definitions skips series.
+    passed: u64,
+}
+
+impl RoutedRate {
+    /// Whether this request or one of the last minute is part of a backlog.
+    pub(super) fn is_catching_up(&self, is_backlog: bool, now: TimestampMs) -> bool {
+        let mut backlog_at = self.backlog_at.lock();
+        if is_backlog {
+            *backlog_at = Some(now);
+        }
+        backlog_at.is_some_and(|at| at <= now && now - at < MINUTE)
+    }
+
+    /// `admitted` is this node's part of `samples_per_second_max`.
+    pub(super) fn allowance(
+        &self,
+        tenant_name: String,
+        samples_per_second_max: u64,
+        admitted: f64,
+        accepted: TimeRange,
+    ) -> RateAllowance<'_> {
+        let per_minute = (admitted * MINUTE.as_secs_f64()).ceil() as u64;
+        RateAllowance {
+            rate: self,
+            tenant_name,
+            samples_per_second_max,
+            per_minute,
+            accepted,
+            minutes: Mutex::default(),
+        }
+    }
+}
+
+impl RateAllowance<'_> {
+    /// Counts the samples that have passed, but no more than were stored: other limits may have rejected some.
+    pub(super) fn charge(&self, mut stored_samples: u64) {
+        let minutes = self.minutes.lock();
+        let mut stored = self.rate.stored.lock();
+        for (minute, allowance) in minutes.iter() {
+            let count = allowance.passed.min(stored_samples);
+            stored_samples -= count;
+            *stored.entry(*minute).or_default() += count;
+        }
+        let oldest = self.accepted.mint.0.div_euclid(MINUTE.0);
+        while let Some(entry) = stored.first_entry().filter(|entry| *entry.key() < oldest) {
+            entry.remove();
+        }
+    }
+}
+
+/// A request without the samples beyond its allowance.
+pub(crate) struct RateLimited<'a, S> {
+    pub(crate) source: &'a S,
+    /// `None` leaves the request as it is.
+    pub(crate) allowance: Option<&'a RateAllowance<'a>>,
+}
+
+impl<S: SampleSource> SampleSource for RateLimited<'_, S> {
+    fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
+        let Some(allowance) = self.allowance else { return self.source.walk(appender) };
+        let mut minutes = allowance.minutes.lock();
+        self.source.walk(&mut Limiter { appender, allowance, minutes: &mut minutes, rejected: None })?;
+        for minute in minutes.values_mut() {
+            minute.passed = minute.passed.max(minute.available - minute.left_in_walk);
+            minute.left_in_walk = minute.available;
+        }
+        Ok(())
+    }
+
+    fn was_held(&self) -> bool {
+        self.source.was_held()
+    }
+}
+
+struct Limiter<'a, A> {
+    appender: &'a mut A,
+    allowance: &'a RateAllowance<'a>,
+    minutes: &'a mut BTreeMap<i64, MinuteAllowance>,
+    /// The series of the last rejected sample. Its exemplars must not create it.
+    rejected: Option<SeriesId>,
+}
+
+impl<A: Appender> Limiter<'_, A> {
+    #[inline]
+    fn admit(&mut self, id: SeriesId, at: i64) -> bool {
+        let RateAllowance { rate, tenant_name, samples_per_second_max, per_minute, accepted, .. } = self.allowance;
+        // The writer rejects it for its time.
+        if !accepted.contains(TimestampMs(at)) {
+            return true;
+        }
+        let minute = self.minutes.entry(at.div_euclid(MINUTE.0)).or_insert_with_key(|minute| {
+            let available = per_minute.saturating_sub(rate.stored.lock().get(minute).copied().unwrap_or(0));
+            MinuteAllowance { available, left_in_walk: available, passed: 0 }
+        });
+        if minute.left_in_walk > 0 {
+            minute.left_in_walk -= 1;
+            return true;
+        }
+        self.rejected = Some(id);
+        let why = || format!("tenant {tenant_name:?} is above its max_samples_per_second of {samples_per_second_max}");
+        self.appender.reject(RejectReason::RateLimit, 1, why);
+        false
+    }
+}
+
+impl<A: Appender> Appender for Limiter<'_, A> {
+    fn begin_unit(&mut self, bytes_max: usize) {
+        self.appender.begin_unit(bytes_max);
+    }
+
+    fn last_written_at(&mut self, epoch: Option<u64>) {
+        self.appender.last_written_at(epoch);
+    }
+
+    fn series(&mut self, labels: &Labels, count: u64) -> Option<SeriesId> {
+        self.appender.series(labels, count)
+    }
+
+    #[inline]
+    fn packed_series(
+        &mut self,
+        write_packed: impl FnOnce(&mut Vec<u8>),
+        check: impl FnOnce(&[u8]) -> Result<(), String>,
+        count: u64,
+    ) -> Option<SeriesId> {
+        self.appender.packed_series(write_packed, check, count)
+    }
+
+    #[inline]
+    fn known_series(&mut self, id: SeriesId, labels: impl FnOnce() -> Option<Labels>, count: u64) -> Option<SeriesId> {
+        self.appender.known_series(id, labels, count)
+    }
+
+    fn remembered_series(&mut self, id: SeriesId, labels: impl FnOnce() -> Option<Labels>, n: u64) -> Option<SeriesId> {
+        self.appender.remembered_series(id, labels, n)
+    }
+
+    #[inline]
+    fn sample(&mut self, id: SeriesId, at: i64, value: f64) {
+        if self.admit(id, at) {
+            self.appender.sample(id, at, value);
+        }
+    }
+
+    fn histogram(&mut self, id: SeriesId, at: i64, value: SampleValue) {
+        if self.admit(id, at) {
+            self.appender.histogram(id, at, value);
+        }
+    }
+
+    fn start_zero(&mut self, id: SeriesId, at: i64, zero: SampleValue) {
+        if self.admit(id, at) {
+            self.appender.start_zero(id, at, zero);
+        }
+    }
+
+    fn exemplar(&mut self, id: SeriesId, at: i64, value: f64, labels: &Labels) {
+        if self.rejected != Some(id) {
+            self.appender.exemplar(id, at, value, labels);
+        }
+    }
+
+    fn metadata(&mut self, name: &str, metadata: &Metadata) {
+        self.appender.metadata(name, metadata);
+    }
+
+    fn reject(&mut self, reason: RejectReason, sample_count: u64, example: impl FnOnce() -> String) {
+        self.appender.reject(reason, sample_count, example);
+    }
+}

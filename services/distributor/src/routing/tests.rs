@@ -1,0 +1,88 @@
+use axum::body::{Body, to_bytes};
+use axum::http::Request;
+use batch::Batch;
+use futures::FutureExt;
+use model::TenantId;
+use process::{Process, clock};
+use replication::GroupEntry;
+use replication::replica::{NotNow, PushReply};
+use role_api::RpcFuture;
+use tenant_access::Caller;
+use tenants::Tenants;
+use tower::ServiceExt;
+use writer::testing::{ACCEPTED, PushOnly, alone};
+
+use super::*;
+use crate::{DistributorTenancy, Limits, Options};
+
+/// One of three distributors. The replica rejects the batches of the tenant `down`.
+fn distributor() -> Arc<Distributor> {
+    let file = "enabled: true
+defaults: {max_samples_per_second: 1}
+tenants:
+  p: {metric_relabel_configs: [{source_labels: [__name__], regex: noise, action: drop}]}
+  a: {route_values: [shop], metric_relabel_configs: [{source_labels: [__name__], regex: debug, action: drop}]}
+  b: {route_values: [search]}
+  down: {route_values: [down]}";
+    let tenants = Tenants::new(config::tenants::parse_tenants(file, "").unwrap());
+    let push = |_: GroupEntry, batch: Batch| -> RpcFuture<PushReply> {
+        let reply = if batch.tenant().to_string() == "down" { PushReply::NotNow(NotNow::Unfilled) } else { ACCEPTED };
+        std::future::ready(Ok(reply)).boxed()
+    };
+    let writer = Arc::new(alone(Arc::new(PushOnly(push)), writer::Limits::default()));
+    let tenancy = DistributorTenancy { receivers: Arc::new(|| 3), ..DistributorTenancy::alone(tenants) };
+    Distributor::with_options(writer, Limits::default(), Options::default(), tenancy, &Process::default())
+}
+
+fn lines(metric: &str, namespace: &str, count: usize, at: TimestampMs) -> String {
+    String::from_iter((0..count).map(|n| format!("{metric}{{namespace=\"{namespace}\",n=\"{n}\"}} 1 {}\n", at.0)))
+}
+
+async fn push(distributor: &Arc<Distributor>, lines: &[String]) -> (u16, String) {
+    let caller = Caller::for_tests(&["p"], false).routing_by(Some("namespace".into()));
+    let request = Request::post("/api/v1/import/prometheus").extension(caller).body(Body::from(lines.concat()));
+    let response = distributor.router().oneshot(request.unwrap()).await.unwrap();
+    let status = response.status().as_u16();
+    (status, String::from_utf8(to_bytes(response.into_body(), 10_000).await.unwrap().to_vec()).unwrap())
+}
+
+fn rejections(distributor: &Distributor, tenant: &str) -> Vec<String> {
+    let connections = distributor.tenancy.writes.connections(&TenantId::new(tenant).unwrap());
+    connections.into_iter().flat_map(|connection| connection.refusals.into_keys()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_excess_of_one_tenant_is_rejected_for_good_and_recorded_only_there() {
+    let distributor = distributor();
+    // Ahead of the clock, so that a slow test makes no backlog of it.
+    let at = clock::now() + DurationMs::mins(5);
+    let first = [lines("debug", "shop", 100, at), lines("noise", "shop", 25, at), lines("debug", "search", 5, at)];
+    let (status, text) = push(&distributor, &first).await;
+    let why = "5 samples refused: tenant \"a\" is above its max_samples_per_second of 1 (25 samples of the request are stored)\n";
+    assert_eq!((status, text.as_str()), (400, why), "this node has a third of 60 samples");
+    assert_eq!(
+        ["a", "b", "p"].map(|tenant| rejections(&distributor, tenant).join(" ")),
+        ["max_samples_per_second", "", ""]
+    );
+
+    let (status, text) = push(&distributor, &[lines("m", "other", 21, at), lines("m", "shop", 1, at)]).await;
+    assert!(status == 400 && text.contains("tenant \"p\"") && text.contains("(20 samples of"), "{text}");
+    assert_eq!(push(&distributor, &[lines("m", "search", 15, at)]).await.0, 204, "the token's tenant stalls nobody");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_within_the_limit_is_stored_however_fast_and_often_it_is_sent() {
+    let distributor = distributor();
+    let now = clock::now();
+    for minutes in (1..=30).rev() {
+        let backlog = lines("m", "shop", 60, now - DurationMs::mins(minutes));
+        assert_eq!(
+            push(&distributor, &[backlog.clone(), lines("m", "down", 1, now - DurationMs::mins(minutes))]).await.0,
+            503
+        );
+        assert_eq!(push(&distributor, &[backlog]).await, (204, String::new()));
+    }
+    assert_eq!(push(&distributor, &[lines("more", "shop", 1, now - DurationMs::mins(9))]).await.0, 400);
+    let report = distributor.tenancy.writes.report();
+    assert!(report[&TenantId::new("p").unwrap()].unavailable_age.is_some(), "rulers learn that the sender is held up");
+}
