@@ -121,7 +121,8 @@ fn a_pair_writes_for_all_teams_and_each_sees_only_its_series_metadata_and_usage(
     shop.until_value("sum(narthex_tenant_limit)", 1000)?;
     search.until_value("sum(narthex_tenant_limit)", 10)?;
     shop.until("query?query=narthex_tenant_limit%7Btenant='search'%7D", r#""result":[]"#)?;
-    shop.until("label/tenant/values?match[]=narthex_tenant_usage", r#""data":["shop"]"#).map(drop)
+    let values = format!("label/tenant/values?match[]=narthex_tenant_usage&start={}", now_ms() / 1000 - 600);
+    shop.until(&values, r#""data":["shop"]"#).map(drop)
 }
 
 #[test]
