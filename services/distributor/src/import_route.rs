@@ -90,8 +90,11 @@ async fn receive(
     let len = compression.expected_len(&body);
     distributor.reserve(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
     let work = move |distributor: &Distributor, tenant: &TenantState, worker: &Worker| {
-        let mut reserve =
-            |bytes| worker.block_on(worker.release_cpu_if_pending(distributor.reserve(&mut share, bytes)));
+        let mut reserve = |bytes| {
+            worker.block_on(
+                worker.release_cpu_if_pending(distributor.reserve(&mut share, tenant.with_routing_memory(bytes))),
+            )
+        };
         let body = compression.undo(body, &mut reserve)?;
         reserve(USUAL_EXPANSION * body.len())?;
         let now = clock::now();

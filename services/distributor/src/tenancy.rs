@@ -55,6 +55,13 @@ pub(crate) struct TenantState {
     pub(crate) route_by: Option<Arc<str>>,
 }
 
+impl TenantState {
+    /// The memory to reserve for a request that takes `bytes` without routing, which copies its series and samples.
+    pub(crate) fn with_routing_memory(&self, bytes: usize) -> usize {
+        if self.route_by.is_some() { 2 * bytes } else { bytes }
+    }
+}
+
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct Tenant {
     tenant: String,

@@ -377,7 +377,9 @@ impl Distributor {
             if bytes > bytes_max {
                 return Err(WriteRejection::TooLarge { bytes, bytes_max });
             }
-            worker.release_cpu_if_pending(self.reserve(share, decompressed.len() + bytes)).await
+            worker
+                .release_cpu_if_pending(self.reserve(share, decompressed.len() + tenant.with_routing_memory(bytes)))
+                .await
         };
         let now = clock::now();
         // The write reports a malformed request.

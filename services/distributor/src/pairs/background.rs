@@ -204,9 +204,12 @@ impl Distributor {
             let now = clock::now();
             let plan = Some(&plan);
             let client = server::RequestClient::default();
-            let mut reserve = |more: usize| {
-                worker.block_on(worker.release_cpu_if_pending(this.reserve(&mut share, bytes.len() + more)))
-            };
+            let mut reserve =
+                |more: usize| {
+                    worker.block_on(worker.release_cpu_if_pending(
+                        this.reserve(&mut share, bytes.len() + tenant.with_routing_memory(more)),
+                    ))
+                };
             let outcome = match message {
                 WriteMessage::V1 => {
                     let source = &WriteRequest::new(&bytes);
