@@ -8,7 +8,7 @@ mod split;
 
 use std::sync::Arc;
 
-use futures::future::join_all;
+use futures::{StreamExt, stream};
 use model::{DurationMs, TimestampMs};
 use storage::{AppendError, SampleSource};
 
@@ -20,6 +20,8 @@ use split::TenantPart;
 
 /// A request whose newest sample is older is part of a backlog. Senders flush within seconds.
 const BACKLOG_AGE: DurationMs = DurationMs::secs(30);
+/// Maximum number of tenants that one request writes to at once. Each takes a call to every replica of its groups.
+const CONCURRENT_PARTS_MAX: usize = 64;
 
 impl Distributor {
     pub(crate) async fn store_routed(
@@ -40,7 +42,8 @@ impl Distributor {
             .zip(&allowances)
             .map(|(part, allowance)| self.relabel_and_write(&part.tenant, write, part, allowance.as_ref()));
         // The sender repeats the whole request after a failure, so nothing is counted unless all parts are written.
-        let results = Result::<Vec<_>, _>::from_iter(join_all(writes).await);
+        let results: Vec<_> = stream::iter(writes).buffered(CONCURRENT_PARTS_MAX).collect().await;
+        let results = Result::<Vec<_>, _>::from_iter(results);
         let results = results.inspect_err(|error| self.record_failure(&sender.id, write.client, error))?;
 
         // Rulers follow the sender by the writes of its own tenant, even if all its series are routed.
