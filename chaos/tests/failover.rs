@@ -9,7 +9,7 @@ fn perform() -> Result<History> {
     let steps = [(Fault::Kill, 1), (Fault::Freeze, 2), (Fault::LeaderWithoutIngesters, 3)];
     let steps = steps.map(|(fault, zone)| Step { fault, zone, role: None }).into();
     let scenario =
-        Scenario { layout: Layout::AllInOne, scrape_interval_ms: 10_000, query_offset_ms: 0, has_team: true, steps };
+        Scenario { layout: Layout::AllInOne, scrape_interval_ms: 10_000, query_offset_ms: 0, has_team: false, steps };
     scenario.perform(&std::path::absolute(process::binary()?)?, tempfile::tempdir()?.path())
 }
 
