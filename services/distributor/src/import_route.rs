@@ -56,7 +56,7 @@ async fn import(State(distributor): State<Arc<Distributor>>, request: Request) -
         Ok(tenant) => match receive(distributor.clone(), tenant.clone(), request).await {
             Err(rejection) => distributor.reject(&tenant.id, &rejection),
             Ok((outcome, warnings)) => {
-                distributor.count(&tenant.id, &outcome);
+                distributor.count(&tenant, &outcome);
                 let rejections = rejections_text(WriteMessage::V2, &outcome);
                 let mut response =
                     rejections.map_or_else(|| success.into_response(), |why| text(StatusCode::BAD_REQUEST, &why));
@@ -90,8 +90,11 @@ async fn receive(
     let len = compression.expected_len(&body);
     distributor.reserve(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
     let work = move |distributor: &Distributor, tenant: &TenantState, worker: &Worker| {
-        let mut reserve =
-            |bytes| worker.block_on(worker.release_cpu_if_pending(distributor.reserve(&mut share, bytes)));
+        let mut reserve = |bytes| {
+            worker.block_on(
+                worker.release_cpu_if_pending(distributor.reserve(&mut share, tenant.with_routing_memory(bytes))),
+            )
+        };
         let body = compression.undo(body, &mut reserve)?;
         reserve(USUAL_EXPANSION * body.len())?;
         let now = clock::now();
@@ -109,7 +112,7 @@ async fn receive(
         admit(parsing_bytes + write_bytes)?;
         let StoreOutcome { outcome, dropped_samples } =
             worker.block_on(distributor.store(tenant, &client, Urgency::Urgent, &page, now))?;
-        distributor.states.count_dropped(&tenant.id, dropped_samples);
+        distributor.states.count_dropped(tenant, dropped_samples);
         Ok((outcome, parameters.warning.into_iter().chain(warning).collect()))
     };
     distributor.on_thread(tenant, len, work).await
