@@ -15,9 +15,9 @@ set -u -o pipefail
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/narthex-peers
 # Part of every stamp: raise it when what a peer's folder holds changes, and each is fetched anew.
 recipe=2
-all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime haproxy nginx parquet-readers helm garage"
+all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime haproxy nginx parquet-readers helm garage zookeeper"
 
-# What a peer is: "deb PACKAGE", "pip REQUIREMENT…" or "conda PACKAGE…". Versions are fixed so that a run next year compares the same.
+# What a peer is: "deb PACKAGE", "jars PACKAGE…", "pip REQUIREMENT…" or "conda PACKAGE…". Versions are fixed so that a run next year compares the same.
 source_of() {
   case $1 in
     prometheus) echo deb prometheus ;;
@@ -31,6 +31,7 @@ source_of() {
     parquet-readers) echo pip polars==1.35.2 duckdb==1.4.1 pyarrow==22.0.0 ;;
     helm) echo conda kubernetes-helm=4.2 kubernetes-client=1.34 ;;
     garage) echo conda garage=2.2 ;;
+    zookeeper) echo jars libzookeeper-java libslf4j-java libdropwizard-metrics-java libsnappy-java libcommons-io-java ;;
     *) return 1 ;;
   esac
 }
@@ -49,6 +50,7 @@ variables_of() {
     parquet-readers) echo PARQUET_PYTHON=bin/python ;;
     helm) echo HELM=bin/helm KUBECTL=bin/kubectl ;;
     garage) echo GARAGE=bin/garage ;;
+    zookeeper) echo ZOOKEEPER=usr/share/java/zookeeper.jar ;;
     moto) echo MOTO_SERVER=bin/moto_server ;;
     nginx) echo NGINX=usr/sbin/nginx ;;
     haproxy) echo HAPROXY=usr/sbin/haproxy ;;
@@ -145,6 +147,15 @@ fetch_deb() {
   fi
   rm -rf "${cache:?}/$peer" && mv "$work/root" "$cache/$peer" || { because; return 1; }
   version=$(dpkg-deb -f "$deb" Version)
+}
+
+# Debian's Java libraries, without their dependencies and without a Java runtime.
+fetch_jars() {
+  local deb
+  download "$@" || { refresh_lists && download "$@"; } || { because; return 1; }
+  for deb in "$work"/*.deb; do dpkg -x "$deb" "$work/root" >>"$log" 2>&1 || { because; return 1; }; done
+  rm -rf "${cache:?}/$peer" && mv "$work/root" "$cache/$peer" || { because; return 1; }
+  version=$(dpkg-deb -f "$work/$1"_*.deb Version)
 }
 
 fetch_pip() {

@@ -312,10 +312,10 @@ impl ActiveConfig {
             texts.push((Severity::Warning, format!("{error}. This entry does nothing.")));
         }
         // Skip `remote_write`: in a cluster, the ingesters do the sending.
-        for block in unsupported(config, self.supported).into_iter().filter(|block| block.block != "remote_write") {
-            self.metrics.unsupported.get_or_create(&ConfigBlockLabels { block: block.block.clone() }).set(1);
-            warn!(block = block.block, "this part of the configuration is not supported yet and does nothing");
-            let text = format!("Configuration block {} is not supported yet and does nothing.", block.block);
+        for block in unsupported(config, self.supported).into_iter().filter(|block| *block != "remote_write") {
+            self.metrics.unsupported.get_or_create(&ConfigBlockLabels { block: block.to_owned() }).set(1);
+            warn!(block, "this part of the configuration is not supported yet and does nothing");
+            let text = format!("Configuration block {block} is not supported yet and does nothing.");
             texts.push((Severity::Info, text));
         }
         if config.storage.max_exemplars != self.exemplars_max {

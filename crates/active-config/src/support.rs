@@ -1,32 +1,20 @@
 //! Finds blocks of a valid configuration that have no effect, or that cannot be used.
 
-use config::{Config, HttpClientConfig, UnsupportedBlock};
+use config::{Config, HttpClientConfig};
 use httpclient::{Client, EnvironmentProxy};
 
 use crate::ReloadCause;
 
 /// A block that Prometheus accepts and Narthex cannot use.
 #[derive(Debug, thiserror::Error)]
-pub enum UnusableBlock {
-    #[error("{0} is not supported. Send through a proxy that adds these credentials, or remove the entry")]
-    Credentials(String),
-    #[error("{0} is not supported. List the targets by http_sd_configs or file_sd_configs, or remove the entry")]
-    Discovery(String),
-    #[error("{block}: {cause}")]
-    Client { block: String, cause: ReloadCause },
+#[error("{block}: {cause}")]
+pub struct UnusableBlock {
+    block: String,
+    cause: ReloadCause,
 }
 
-/// Rejects the unsupported blocks without which targets, alerts or samples would be lost. The others only tune Prometheus.
+/// Rejects a `remote_write` entry whose HTTP client cannot work, because its samples would be lost.
 pub fn check_supported(config: &Config, proxies: &EnvironmentProxy) -> Result<(), UnusableBlock> {
-    for UnsupportedBlock { block, jobs } in &config.unsupported {
-        if block.ends_with("_sd_configs") {
-            let of_jobs = if jobs.is_empty() { String::new() } else { format!(" (jobs: {})", jobs.join(", ")) };
-            return Err(UnusableBlock::Discovery(format!("{block}{of_jobs}")));
-        }
-        if block == "remote_write.azuread.certificate" {
-            return Err(UnusableBlock::Credentials(block.clone()));
-        }
-    }
     for entry in &config.remote_write {
         check_client(format!("remote_write to {}", entry.url), &entry.http_client, proxies)?;
     }
@@ -45,7 +33,7 @@ pub fn check_clients(config: &Config, proxies: &EnvironmentProxy) -> Result<(), 
 }
 
 fn check_client(block: String, client: &HttpClientConfig, proxies: &EnvironmentProxy) -> Result<(), UnusableBlock> {
-    Client::new(client, proxies, "Narthex").map(drop).map_err(|e| UnusableBlock::Client { block, cause: e.into() })
+    Client::new(client, proxies, "Narthex").map(drop).map_err(|e| UnusableBlock { block, cause: e.into() })
 }
 
 /// Parts of the configuration that have an effect in some processes only.
@@ -60,20 +48,16 @@ pub struct SupportedParts {
 }
 
 /// Blocks of the configuration that are valid but have no effect in this process.
-pub fn unsupported(config: &Config, supported: SupportedParts) -> Vec<UnsupportedBlock> {
+pub fn unsupported(config: &Config, supported: SupportedParts) -> Vec<&'static str> {
     let mut blocks = config.unsupported.clone();
-    // In a cluster, rulers act on `alerting` and `rule_files` of the shared file, and report what they do not support.
-    blocks.retain(|b| if supported.rules { b.block != "alerting" } else { !b.block.starts_with("alerting") });
-    let mut add = |set: bool, block: &str| {
-        if set {
-            blocks.push(UnsupportedBlock { block: block.to_owned(), jobs: Vec::new() });
-        }
-    };
+    // Rulers act on `alerting`. In a cluster, other nodes share their file.
+    blocks.retain(|block| *block != "alerting");
+    let mut add = |set: bool, block| blocks.extend(set.then_some(block));
     let has_size = config.storage.retention_size.is_some_and(|s| s != config::ByteSize::default());
     add(!supported.retention && has_size, "storage.tsdb.retention.size");
     let has_percentage = config.storage.retention_percentage.is_some();
     add(!supported.retention_by_disk && has_percentage, "storage.tsdb.retention.percentage");
-    blocks.sort_by(|a, b| a.block.cmp(&b.block));
+    blocks.sort_unstable();
     blocks
 }
 
@@ -90,7 +74,7 @@ mod tests {
             ("google_iam: {credentials_file: f}", ""),
             (
                 "azuread: {certificate: {client_id: 00000000000000000000000000000000, tenant_id: t, certificate_path: f}}",
-                "remote_write.azuread.certificate is not supported",
+                "",
             ),
             ("proxy_url: 'socks4://p'", "remote_write to http://a: only proxies with an http"),
             ("oauth2: {client_id: i, client_secret: s, token_url: 'http://t'}", ""),

@@ -11,7 +11,7 @@ mod sources;
 mod tests;
 mod transport;
 
-pub use credentials::{Credentials, Error};
+pub use credentials::{Credentials, Error, sign_with};
 pub use environment::AwsEnvironment;
 pub use reqsign::aws::Credential;
 pub use signer::Signer;

@@ -1,7 +1,7 @@
 //! Tokens of Microsoft Entra ID.
 
 use config::Secret;
-use config::cloud_login::{AZURE_TOKEN_FILE, AzureCloud, AzureIdentity};
+use config::cloud_login::{AZURE_TOKEN_FILE, AzureCertificate, AzureCloud, AzureIdentity};
 use object_store::azure::{AzureCredentialProvider, MicrosoftAzureBuilder, authority_hosts};
 
 use crate::requests::{LoginTransport, RequestOverride};
@@ -15,12 +15,18 @@ pub fn azure_tokens(
     environment: &LoginEnvironment,
 ) -> Result<AzureCredentialProvider, Error> {
     let authority = environment.get("AZURE_AUTHORITY_HOST").unwrap_or_else(|| authority(cloud).to_owned());
+    let change = match identity {
+        AzureIdentity::Certificate(certificate) => {
+            RequestOverride::AzureCertificate(scope.to_owned(), certificate.clone())
+        }
+        _ => RequestOverride::AzureScope(scope.to_owned()),
+    };
     // `object_store` creates credential providers only as part of a store. The store itself is never used.
     let builder = MicrosoftAzureBuilder::new()
         .with_account("unused")
         .with_container_name("unused")
         .with_authority_host(authority.trim_end_matches('/'))
-        .with_http_connector(LoginTransport::new(environment, RequestOverride::AzureScope(scope.to_owned()))?)
+        .with_http_connector(LoginTransport::new(environment, change)?)
         .with_retry(LoginTransport::retry());
     let builder = match identity {
         AzureIdentity::Environment { tenant_id } => {
@@ -39,6 +45,9 @@ pub fn azure_tokens(
         }
         AzureIdentity::Application { client_id, tenant_id, secret } => {
             builder.with_client_secret_authorization(client_id, secret.reveal(), tenant_id)
+        }
+        AzureIdentity::Certificate(certificate) => {
+            builder.with_client_secret_authorization(&certificate.client_id, "unused", &certificate.tenant_id)
         }
         AzureIdentity::Workload { client_id, tenant_id, token_file } => {
             let file = token_file.clone().or_else(|| environment.get("AZURE_FEDERATED_TOKEN_FILE"));
@@ -87,8 +96,8 @@ fn authority(cloud: AzureCloud) -> &'static str {
     }
 }
 
-/// Selects the identity in the order of Azure's SDKs: an application's secret, a pod's service account, the managed
-/// identity.
+/// Selects the identity in the order of Azure's SDKs: an application's secret, its certificate, a pod's service
+/// account, the managed identity.
 fn identity_from_environment(
     tenant_id: Option<String>,
     environment: &LoginEnvironment,
@@ -99,8 +108,13 @@ fn identity_from_environment(
         let (client_id, tenant_id) = ids.ok_or(Error::Incomplete("AZURE_CLIENT_SECRET"))?;
         return Ok(AzureIdentity::Application { client_id, tenant_id, secret: Secret::new(secret) });
     }
-    if environment.get("AZURE_CLIENT_CERTIFICATE_PATH").is_some() {
-        return Err(Error::Certificate);
+    if let Some(file) = environment.get("AZURE_CLIENT_CERTIFICATE_PATH") {
+        let (client_id, tenant_id) = ids.ok_or(Error::Incomplete("AZURE_CLIENT_CERTIFICATE_PATH"))?;
+        let password = Secret::new(environment.get("AZURE_CLIENT_CERTIFICATE_PASSWORD").unwrap_or_default());
+        let chain = environment.get("AZURE_CLIENT_SEND_CERTIFICATE_CHAIN");
+        let sends_chain = chain.is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"));
+        let certificate = AzureCertificate { client_id, tenant_id, file, key_file: None, password, sends_chain };
+        return Ok(AzureIdentity::Certificate(Box::new(certificate)));
     }
     if environment.get("AZURE_FEDERATED_TOKEN_FILE").is_some() {
         let (client_id, tenant_id) = ids.ok_or(Error::Incomplete("AZURE_FEDERATED_TOKEN_FILE"))?;

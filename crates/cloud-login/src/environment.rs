@@ -4,11 +4,13 @@ use std::collections::HashMap;
 
 use config::cloud_login::AzureCloud;
 
-const VARIABLES: [&str; 12] = [
+const VARIABLES: [&str; 21] = [
     "AZURE_AUTHORITY_HOST",
+    "AZURE_CLIENT_CERTIFICATE_PASSWORD",
     "AZURE_CLIENT_CERTIFICATE_PATH",
     "AZURE_CLIENT_ID",
     "AZURE_CLIENT_SECRET",
+    "AZURE_CLIENT_SEND_CERTIFICATE_CHAIN",
     "AZURE_FEDERATED_TOKEN_FILE",
     "AZURE_RESOURCE_MANAGER_ENDPOINT",
     "AZURE_TENANT_ID",
@@ -17,6 +19,13 @@ const VARIABLES: [&str; 12] = [
     "GOOGLE_APPLICATION_CREDENTIALS",
     "HOME",
     "IDENTITY_ENDPOINT",
+    "OCI_DEFAULT_REALM",
+    "OCI_METADATA_BASE_URL",
+    "OCI_SDK_AUTH_CLIENT_REGION_URL",
+    "STACKIT_CREDENTIALS_PATH",
+    "STACKIT_PRIVATE_KEY",
+    "STACKIT_PRIVATE_KEY_PATH",
+    "STACKIT_TOKEN_BASEURL",
 ];
 
 /// The environment variables that concern cloud logins. Empty variables count as unset. The default has no variables
@@ -50,11 +59,17 @@ impl LoginEnvironment {
         self.url("CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE", "https://compute.googleapis.com/compute/v1")
     }
 
+    /// The URL of Oracle Cloud's instance metadata, if requests may be sent there.
+    pub fn oci_metadata_url(&self) -> Option<String> {
+        self.has_metadata_service.then(|| self.url("OCI_METADATA_BASE_URL", "http://169.254.169.254/opc/v2"))
+    }
+
     fn url(&self, variable: &str, default: &str) -> String {
         self.get(variable).as_deref().unwrap_or(default).trim_end_matches('/').to_owned()
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<String> {
+    /// `name` must be a variable that [`LoginEnvironment::read`] reads.
+    pub fn get(&self, name: &str) -> Option<String> {
         debug_assert!(VARIABLES.contains(&name), "{name} is not read");
         self.variables.get(name).cloned()
     }

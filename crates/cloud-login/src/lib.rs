@@ -7,8 +7,12 @@
 
 pub mod aws;
 mod azure;
+mod azure_certificate;
 mod environment;
+#[doc(hidden)]
+pub mod fuzzing;
 mod google;
+pub mod keys;
 mod login;
 mod requests;
 #[cfg(test)]

@@ -24,10 +24,10 @@ pub enum Error {
     NoCredentials,
     #[error("{0} needs AZURE_CLIENT_ID and AZURE_TENANT_ID")]
     Incomplete(&'static str),
-    #[error(
-        "a login by AZURE_CLIENT_CERTIFICATE_PATH is not supported: use a secret, or a workload or managed identity"
-    )]
-    Certificate,
+    #[error("read {file}: {error}")]
+    Read { file: String, error: std::io::Error },
+    #[error("{file}: {error}")]
+    Key { file: String, error: crate::keys::KeyError },
     #[error("the token holds characters that a header cannot")]
     Token,
     #[error(transparent)]

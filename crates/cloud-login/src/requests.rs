@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use config::cloud_login::AzureCertificate;
 use http_body_util::BodyExt;
 use httpclient::Client;
 use object_store::client::{
@@ -12,6 +13,7 @@ use object_store::client::{
 };
 use object_store::{ClientOptions, RetryConfig};
 
+use crate::azure_certificate::with_assertion;
 use crate::{Error, LoginEnvironment};
 
 /// Maximum size of a response, to protect memory. A token has a few kilobytes.
@@ -26,6 +28,8 @@ pub(crate) enum RequestOverride {
     Host(String),
     /// Request this scope instead. Azure's providers always request a token for storage accounts.
     AzureScope(String),
+    /// Request this scope, and send a signed assertion instead of a secret.
+    AzureCertificate(String, Box<AzureCertificate>),
 }
 
 #[derive(Clone)]
@@ -62,6 +66,10 @@ impl LoginTransport {
                 url = url.replace(query, &with_value(query.as_bytes(), "resource", resource));
             }
             (RequestOverride::AzureScope(scope), None) => body = Bytes::from(with_value(&body, "scope", scope)),
+            (RequestOverride::AzureCertificate(scope, certificate), _) => {
+                let form = with_assertion(with_value(&body, "scope", scope).as_bytes(), &url, certificate).await;
+                body = Bytes::from(form.map_err(|e| HttpError::new(HttpErrorKind::Unknown, e))?);
+            }
         }
         let sent = self.client.send(head.method, &url, &head.headers, body).await;
         let response = sent.map_err(|e| HttpError::new(HttpErrorKind::Connect, e))?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rsa::{KeyPair, KeySize};
-use aws_lc_rs::signature::{KeyPair as _, RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey};
+use aws_lc_rs::signature::{KeyPair as _, RSA_PKCS1_2048_8192_SHA256, RSA_PSS_2048_8192_SHA256, UnparsedPublicKey};
 use axum::http::{StatusCode, Uri};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
+use crate::keys::{KeyFile, sha256};
 use crate::{Login, LoginEnvironment};
 
 const ID: &str = "00000000-0000-0000-0000-000000000001";
@@ -71,6 +72,44 @@ async fn token(login: &Login) -> Result<String, String> {
 
 fn application(secret: &str) -> String {
     format!("azuread: {{oauth: {{client_id: {ID}, tenant_id: t, client_secret: {secret}}}}}")
+}
+
+pub(crate) fn key_file(name: &str) -> String {
+    harness::checkout().join("fuzz/corpus/cloud_login_keys").join(name).to_str().unwrap().to_owned()
+}
+
+fn certificate(file: &str, more: &str) -> String {
+    format!(
+        "azuread: {{certificate: {{client_id: {ID}, tenant_id: t, certificate_path: '{}', {more}}}}}",
+        key_file(file)
+    )
+}
+
+#[tokio::test]
+async fn azure_gets_an_assertion_that_the_key_of_the_certificate_has_signed() {
+    let plain = KeyFile::parse(&std::fs::read(key_file("plain.pem")).unwrap(), "").unwrap();
+    let public = UnparsedPublicKey::new(&RSA_PSS_2048_8192_SHA256, plain.rsa_key().unwrap().public_key().unwrap());
+    let file = key_file("plain.pem");
+    let variables = [("AZURE_CLIENT_ID", ID), ("AZURE_TENANT_ID", "t"), ("AZURE_CLIENT_CERTIFICATE_PATH", &file)];
+    for (block, chain_length) in [
+        (certificate("certificate.pem", &format!("certificate_key_path: '{file}'")), None),
+        (certificate("legacy.pfx", "certificate_password: made-up, send_certificate_chain: true"), Some(2)),
+        ("azuread: {sdk: {}}".to_owned(), None),
+    ] {
+        let cloud = Cloud::start().await;
+        let login = cloud.login(&block, &variables);
+        assert_eq!([token(&login).await.unwrap(), token(&login).await.unwrap()], ["t1", "t1"], "{block}");
+        let (path, form) = cloud.seen.lock()[0].clone();
+        assert_eq!((&*form["scope"], &*form["client_id"], form.get("client_secret")), (MONITOR, ID, None));
+        let (signed, signature) = form["client_assertion"].rsplit_once('.').unwrap();
+        let decoded = |part| BASE64_URL_SAFE_NO_PAD.decode(part).unwrap();
+        public.verify(signed.as_bytes(), &decoded(signature)).unwrap();
+        let parts =
+            Vec::from_iter(signed.split('.').map(|part| serde_json::from_slice::<Value>(&decoded(part)).unwrap()));
+        assert_eq!(parts[0]["x5t#S256"], BASE64_URL_SAFE_NO_PAD.encode(sha256(&plain.certificates[0])));
+        assert_eq!(parts[0]["x5c"].as_array().map(Vec::len), chain_length);
+        assert_eq!([&parts[1]["aud"], &parts[1]["sub"]], [&*format!("http://{}{path}", cloud.address), ID]);
+    }
 }
 
 #[tokio::test]
@@ -133,7 +172,10 @@ async fn a_login_that_fails_says_why_and_takes_no_other_identity() {
     for (block, variables, expected) in [
         (&*application("wrong"), &[][..], "invalid_client"),
         ("azuread: {sdk: {}}", &[("AZURE_CLIENT_SECRET", "wrong")], "needs AZURE_CLIENT_ID and AZURE_TENANT_ID"),
-        ("azuread: {sdk: {}}", &[("AZURE_CLIENT_CERTIFICATE_PATH", "/c")], "is not supported"),
+        ("azuread: {sdk: {}}", &[("AZURE_CLIENT_CERTIFICATE_PATH", "/c")], "needs AZURE_CLIENT_ID"),
+        (&*certificate("nowhere", "send_certificate_chain: true"), &[], "nowhere: No such file"),
+        (&*certificate("aes.pfx", "certificate_password: other"), &[], "aes.pfx: cannot decrypt"),
+        (&*certificate("certificate.pem", "certificate_password: other"), &[], "no RSA private key"),
         ("google_iam: {credentials_file: /nowhere}", &[], "/nowhere"),
         ("google_iam: {}", &[("GOOGLE_APPLICATION_CREDENTIALS", "/nowhere")], "/nowhere"),
     ] {

@@ -28,6 +28,7 @@ pub struct SigV4 {
     pub profile: Option<String>,
     pub role_arn: Option<String>,
     pub external_id: Option<String>,
+    pub use_fips_sts_endpoint: bool,
     pub service: String,
 }
 
@@ -57,14 +58,29 @@ pub enum AzureIdentity {
     WorkloadOfEnvironment,
     /// An application with its secret.
     Application { client_id: String, tenant_id: String, secret: Secret },
+    /// An application with its certificate.
+    Certificate(Box<AzureCertificate>),
     /// The identity that environment variables describe, as in Azure's SDKs.
     Environment { tenant_id: Option<String> },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AzureCertificate {
+    pub client_id: String,
+    pub tenant_id: String,
+    /// In the format PEM or PKCS #12.
+    pub file: String,
+    /// The private key as PEM, if `file` lacks it.
+    pub key_file: Option<String>,
+    pub password: Secret,
+    /// Whether requests include the certificates, for authentication by subject name and issuer.
+    pub sends_chain: bool,
 }
 
 impl CloudLogin {
     pub(crate) fn from_remote_write(raw: &RawRemoteWrite) -> Option<CloudLogin> {
         let sigv4 = raw.sigv4.as_ref().map(SigV4::from_raw).map(CloudLogin::SigV4);
-        let azure = raw.azuread.as_ref().and_then(|raw| raw.supported()).map(CloudLogin::AzureAd);
+        let azure = raw.azuread.as_ref().and_then(|raw| raw.login()).map(CloudLogin::AzureAd);
         let google =
             raw.google_iam.as_ref().map(|raw| CloudLogin::GoogleIam { credentials_file: given(&raw.credentials_file) });
         sigv4.or(azure).or(google)
@@ -79,6 +95,7 @@ impl SigV4 {
             profile: given(&raw.profile),
             role_arn: given(&raw.role_arn),
             external_id: given(&raw.external_id),
+            use_fips_sts_endpoint: raw.use_fips_sts_endpoint,
             service: given(&raw.service_name).unwrap_or_else(|| AWS_SERVICE.to_owned()),
         }
     }

@@ -1,23 +1,30 @@
-//! The discovery mechanisms of a job that Narthex supports.
+//! The discovery mechanisms of a job.
 
 mod clouds;
+mod hosting;
 mod kubernetes;
+mod orchestrators;
 mod providers;
 mod registries;
 mod servers;
+mod zookeeper;
 
 use model::DurationMs;
 
 pub use clouds::{AzureDiscovery, GceDiscovery};
+pub use hosting::{Oci, OciApiKey, Outscale, Stackit, Triton, TritonRole};
 pub use kubernetes::{AttachMetadata, KubernetesAccess, KubernetesDiscovery, KubernetesRole, KubernetesSelector};
+pub use orchestrators::{Kuma, Marathon, Uyuni};
 pub use providers::{
-    DiscoveryProvider, Ecs, KeystoneLogin, OpenStack, OpenStackRole, OvhCloud, ProviderDiscovery, PuppetDb, Scaleway,
+    AwsClusters, DiscoveryProvider, KeystoneLogin, OpenStack, OpenStackRole, OvhCloud, ProviderDiscovery, PuppetDb,
+    Scaleway,
 };
 pub use registries::{EurekaDiscovery, NomadDiscovery};
 pub use servers::{ConsulDiscovery, DnsDiscovery, DnsRecordType, DockerDiscovery, DockerRole, Ec2Discovery};
+pub use zookeeper::{MemberFormat, ZooKeeperDiscovery};
 
 use crate::http_client::HttpClientConfig;
-use crate::raw::discovery::{BUILT, RawDiscoveries};
+use crate::raw::discovery::RawDiscoveries;
 use crate::target_groups::TargetGroup;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -44,8 +51,10 @@ pub enum ServiceDiscovery {
     Nomad(Box<NomadDiscovery>),
     /// Applications of Eureka.
     Eureka(Box<EurekaDiscovery>),
-    /// Machines of the other clouds, and resources of PuppetDB.
+    /// Machines of the other clouds, and what PuppetDB, Marathon, Kuma and Uyuni list.
     Provider(Box<ProviderDiscovery>),
+    /// Members of a serverset, or of Nerve.
+    ZooKeeper(ZooKeeperDiscovery),
 }
 
 impl ServiceDiscovery {
@@ -65,15 +74,17 @@ impl ServiceDiscovery {
             ServiceDiscovery::Nomad(_) => "nomad",
             ServiceDiscovery::Eureka(_) => "eureka",
             ServiceDiscovery::Provider(discovery) => discovery.provider.name(),
+            ServiceDiscovery::ZooKeeper(zookeeper) => zookeeper.format.name(),
         }
     }
 
     /// How often the mechanism polls for changes. Zero if it learns of them at once.
     pub fn polling_interval(&self) -> DurationMs {
         match self {
-            ServiceDiscovery::Static(_) | ServiceDiscovery::File(_) | ServiceDiscovery::Kubernetes(_) => {
-                DurationMs::ZERO
-            }
+            ServiceDiscovery::Static(_)
+            | ServiceDiscovery::File(_)
+            | ServiceDiscovery::Kubernetes(_)
+            | ServiceDiscovery::ZooKeeper(_) => DurationMs::ZERO,
             ServiceDiscovery::Http(http) => http.refresh_interval,
             ServiceDiscovery::Dns(dns) => dns.refresh_interval,
             ServiceDiscovery::Consul(consul) => consul.refresh_interval,
@@ -107,10 +118,9 @@ pub struct HttpDiscovery {
     pub http_client: HttpClientConfig,
 }
 
-/// All mechanisms of Prometheus by name, such as `dns`, and whether Narthex supports them.
-pub fn mechanisms() -> impl Iterator<Item = (&'static str, bool)> {
-    let name = |key: &'static str| key.trim_end_matches("_configs").trim_end_matches("_sd");
-    RawDiscoveries::KEYS.iter().map(move |key| (name(key), BUILT.contains(key)))
+/// The names of all mechanisms, such as `dns`.
+pub fn mechanisms() -> impl Iterator<Item = &'static str> {
+    RawDiscoveries::KEYS.iter().map(|key| key.trim_end_matches("_configs").trim_end_matches("_sd"))
 }
 
 impl ServiceDiscovery {
@@ -148,6 +158,7 @@ impl ServiceDiscovery {
         let eureka = raw.eureka_sd_configs.iter().flatten().map(EurekaDiscovery::from_raw);
         out.extend(eureka.map(|eureka| ServiceDiscovery::Eureka(Box::new(eureka))));
         out.extend(ProviderDiscovery::from_raw(raw).into_iter().map(|one| ServiceDiscovery::Provider(Box::new(one))));
+        out.extend(ZooKeeperDiscovery::from_raw(raw).map(ServiceDiscovery::ZooKeeper));
         if !raw.static_configs.is_empty() {
             out.push(ServiceDiscovery::Static(raw.static_configs.iter().flatten().cloned().collect()));
         }

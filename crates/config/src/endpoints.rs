@@ -83,9 +83,6 @@ impl RawEndpoint {
         if self.relabel_configs.contains(&None) {
             return reject_at("relabel_configs", "empty or null endpoint relabeling rule");
         }
-        if let Some(mechanism) = self.discoveries.unsupported().next() {
-            return reject(format!("{mechanism} is not supported yet"));
-        }
         if self.addresses.is_empty() && ServiceDiscovery::from_raw(&self.discoveries).is_empty() {
             return reject("an entry of endpoints needs addresses or a discovery mechanism");
         }
@@ -132,7 +129,6 @@ mod tests {
             ("{addresses: [a:1], strict: true}", "field strict not found"),
             ("{addresses: [a:1], group: g, max_missing: 1}", "leave out max_missing"),
             ("{addresses: [a:1], scheme: grpc}", "http or https"),
-            ("{kuma_sd_configs: [{server: 'http://a'}]}", "kuma_sd_configs is not supported"),
         ] {
             let rejected = parse_endpoints(&format!("endpoints:\n- {entry}"), "").unwrap_err();
             assert!(rejected.to_string().contains(words) && rejected.at().line == 2, "{rejected:?}");

@@ -21,6 +21,8 @@ pub struct HttpClientConfig {
     pub follow_redirects: bool,
     /// Whether to offer HTTP/2.
     pub enable_http2: bool,
+    /// Whether each connection tries the addresses of a host in a random order. Only `remote_write` sets it.
+    pub round_robin_dns: bool,
     pub proxy: ProxyConfig,
     /// Headers of each request, except those that the client sets itself.
     pub headers: BTreeMap<String, HeaderValues>,
@@ -48,7 +50,7 @@ pub enum ValueSource<T> {
 }
 
 impl<T> ValueSource<T> {
-    fn from_fields(inline: Option<T>, file: &str, reference: &str) -> Option<ValueSource<T>> {
+    pub(crate) fn from_fields(inline: Option<T>, file: &str, reference: &str) -> Option<ValueSource<T>> {
         match inline {
             Some(value) => Some(ValueSource::Inline(value)),
             None if !file.is_empty() => Some(ValueSource::File(file.to_owned())),
@@ -226,6 +228,7 @@ impl HttpClientConfig {
             tls: TlsConfig::from_raw(&raw.tls_config),
             follow_redirects: raw.follow_redirects,
             enable_http2: raw.enable_http2,
+            round_robin_dns: false,
             proxy: ProxyConfig::from_raw(&raw.proxy),
             headers: headers.collect(),
         }

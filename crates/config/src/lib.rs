@@ -54,7 +54,7 @@ pub use encoding::text_of;
 pub use endpoints::{EndpointConfig, parse_endpoints};
 pub use error::{LoadError, TextError, TextPosition, TypeError};
 pub use http_client::HttpClientConfig;
-pub use load::{Config, Defaults, FileAccess, GlobalConfig, NotForAgent, StorageConfig, UnsupportedBlock, load, parse};
+pub use load::{Config, Defaults, FileAccess, GlobalConfig, NotForAgent, StorageConfig, load, parse};
 pub use object_store::{ObjectStoreConfig, parse_object_store};
 pub use otlp::{OtlpConfig, PromotedAttributes};
 pub use relabel_config::{RelabelAction, RelabelConfig};

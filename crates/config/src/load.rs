@@ -63,7 +63,7 @@ pub struct Config {
     /// The jobs of the main file, followed by those of imported files.
     pub scrape_configs: Vec<ScrapeConfig>,
     pub alerting: AlertingConfig,
-    /// Where samples are sent. Entries that need an unsupported way to authenticate are left out.
+    /// Where samples are sent.
     pub remote_write: Vec<RemoteWriteConfig>,
     /// Patterns for rule files, with `*` only in the last part of the path.
     pub rule_files: Vec<String>,
@@ -74,8 +74,8 @@ pub struct Config {
     pub storage: StorageConfig,
     pub otlp: OtlpConfig,
     pub tracing: Option<TracingConfig>,
-    /// Valid blocks that Narthex does not use, sorted by name, without duplicates.
-    pub unsupported: Vec<UnsupportedBlock>,
+    /// The keys of valid blocks that not every process uses, such as `remote_write` or `runtime`. Sorted.
+    pub unsupported: Vec<&'static str>,
     /// Variables in external labels that are empty or do not exist.
     pub empty_variables: Vec<String>,
     /// Masks messages that may quote the value of a `%{NAME}`.
@@ -122,15 +122,6 @@ pub struct StorageConfig {
     pub retention_percentage: Option<f64>,
     /// 0 or less disables exemplars. `None` if the file does not specify it.
     pub max_exemplars: Option<i64>,
-}
-
-/// A valid block that Narthex does not use.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnsupportedBlock {
-    /// The key of the block, such as `remote_write` or `kubernetes_sd_configs`.
-    pub block: String,
-    /// The jobs that contain the block, if it belongs to jobs.
-    pub jobs: Vec<String>,
 }
 
 /// A block that an agent cannot have. The text is Prometheus'.
@@ -243,10 +234,10 @@ impl MainFile {
 
     fn finish(self, imported: Vec<RawScrapeConfig>) -> Result<Config, RecordRejection> {
         let MainFile { raw, written, runtime_given, empty_variables, scrape_features } = self;
-        let jobs = || raw.scrape_configs.iter().flatten().chain(&imported);
+        let jobs = raw.scrape_configs.iter().flatten().chain(&imported);
         let scrape_configs =
-            jobs().map(|job| ScrapeConfig::from_raw(job, scrape_features)).collect::<Result<Vec<_>, _>>()?;
-        let unsupported = unsupported(&raw, runtime_given, jobs());
+            jobs.map(|job| ScrapeConfig::from_raw(job, scrape_features)).collect::<Result<Vec<_>, _>>()?;
+        let unsupported = unsupported(&raw, runtime_given);
         Ok(Config {
             global: GlobalConfig::from_raw(&raw.global),
             scrape_configs,
@@ -301,8 +292,7 @@ impl Config {
         out.print()
     }
 
-    /// Reads more jobs, as in a file of `scrape_config_files`, with the defaults of this configuration. Rejects
-    /// mechanisms that Narthex does not support.
+    /// Reads more jobs, as in a file of `scrape_config_files`, with the defaults of this configuration.
     pub fn more_jobs(&self, text: &str) -> Result<Vec<ScrapeConfig>, TextError> {
         Ok(self.read_jobs(text)?.into_iter().map(|(_, job)| job).collect())
     }
@@ -323,9 +313,6 @@ impl Config {
         read_into(text, &mut jobs)?;
         let jobs = jobs.scrape_configs.iter_mut().map(|job| {
             let job = scrape::validate(job.as_mut(), &self.raw.global)?;
-            if let Some(mechanism) = job.discoveries.unsupported().next() {
-                return Err(RecordRejection::placed(job.at, format!("{mechanism} is not supported yet")));
-            }
             job.fill_protocols(self.scrape_features);
             Ok((job.clone(), ScrapeConfig::from_raw(job, self.scrape_features)?))
         });
@@ -440,11 +427,7 @@ fn expand_labels(global: &mut RawGlobal, doc: &Document, outside: &FileAccess<'_
 }
 
 /// Returns the blocks that are not empty and that Narthex does not use.
-fn unsupported<'a>(
-    raw: &RawConfig,
-    runtime_given: bool,
-    jobs: impl Iterator<Item = &'a RawScrapeConfig>,
-) -> Vec<UnsupportedBlock> {
+fn unsupported(raw: &RawConfig, runtime_given: bool) -> Vec<&'static str> {
     let tsdb = raw.storage.tsdb.clone().unwrap_or_default();
     let blocks = [
         ("alerting", !raw.alerting.is_zero()),
@@ -453,40 +436,7 @@ fn unsupported<'a>(
         ("storage.tsdb.chunk_encoding", !tsdb.chunk_encoding.is_zero()),
         ("storage.tsdb.stale_series_compaction_threshold", !tsdb.stale_series_compaction_threshold.is_zero()),
     ];
-    let mut out: Vec<UnsupportedBlock> = blocks
-        .into_iter()
-        .filter(|(_, set)| *set)
-        .map(|(block, _)| UnsupportedBlock { block: block.to_owned(), jobs: Vec::new() })
-        .collect();
-    for alertmanager in raw.alerting.alertmanagers.iter().flatten() {
-        let keys = alertmanager.discoveries.unsupported();
-        for key in keys.chain(alertmanager.sigv4.as_ref().and_then(|sigv4| sigv4.unsupported())) {
-            let block = format!("alerting.alertmanagers.{key}");
-            if !out.iter().any(|b| b.block == block) {
-                out.push(UnsupportedBlock { block, jobs: Vec::new() });
-            }
-        }
-    }
-    for entry in raw.remote_write.iter().flatten() {
-        let round_robin_dns = entry.round_robin_dns.then_some("round_robin_dns");
-        let of_sigv4 = entry.sigv4.as_ref().and_then(|sigv4| sigv4.unsupported());
-        for key in entry.unsupported_authentication().into_iter().chain(of_sigv4).chain(round_robin_dns) {
-            let block = format!("remote_write.{key}");
-            if !out.iter().any(|b| b.block == block) {
-                out.push(UnsupportedBlock { block, jobs: Vec::new() });
-            }
-        }
-    }
-    for job in jobs {
-        for key in job.discoveries.unsupported() {
-            match out.iter_mut().find(|b| b.block == key) {
-                Some(block) => block.jobs.push(job.job_name.clone()),
-                None => out.push(UnsupportedBlock { block: key.to_owned(), jobs: vec![job.job_name.clone()] }),
-            }
-        }
-    }
-    out.sort_by(|a, b| a.block.cmp(&b.block));
-    out
+    blocks.into_iter().filter(|(_, is_set)| *is_set).map(|(block, _)| block).collect()
 }
 
 #[cfg(test)]

@@ -73,13 +73,11 @@ pub struct MetadataConfig {
 }
 
 impl RemoteWriteConfig {
-    /// The entries, except those that need a way to authenticate that Narthex does not support.
     pub(crate) fn all(
         raw: &[Option<RawRemoteWrite>],
         scheme: NameValidation,
     ) -> Result<Vec<RemoteWriteConfig>, RecordRejection> {
-        let supported = raw.iter().flatten().filter(|raw| raw.unsupported_authentication().is_none());
-        supported.map(|raw| RemoteWriteConfig::from_raw(raw, scheme)).collect()
+        raw.iter().flatten().map(|raw| RemoteWriteConfig::from_raw(raw, scheme)).collect()
     }
 
     fn from_raw(raw: &RawRemoteWrite, scheme: NameValidation) -> Result<RemoteWriteConfig, RecordRejection> {
@@ -95,7 +93,10 @@ impl RemoteWriteConfig {
             write_relabel_configs: RawScrapeConfig::rules(&raw.write_relabel_configs, scheme)?,
             send_exemplars: raw.send_exemplars,
             send_native_histograms: raw.send_native_histograms,
-            http_client: HttpClientConfig::from_raw(&raw.http_client),
+            http_client: HttpClientConfig {
+                round_robin_dns: raw.round_robin_dns,
+                ..HttpClientConfig::from_raw(&raw.http_client)
+            },
             login: CloudLogin::from_remote_write(raw),
             queue: QueueConfig::from_raw(&raw.queue_config),
             metadata: raw.metadata_config.send.then(|| MetadataConfig::from_raw(&raw.metadata_config)),
@@ -132,10 +133,11 @@ fn positive(number: i64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cloud_login::AzureIdentity;
 
-    fn entries(text: &str) -> (Vec<RemoteWriteConfig>, Vec<String>) {
+    fn entries(text: &str) -> (Vec<RemoteWriteConfig>, Vec<&'static str>) {
         let config = crate::parse(text, "", &crate::Defaults::default(), &|_| None).unwrap();
-        (config.remote_write, config.unsupported.into_iter().map(|u| u.block).collect())
+        (config.remote_write, config.unsupported)
     }
 
     #[test]
@@ -161,20 +163,18 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_cannot_authenticate_are_left_out_and_named() {
+    fn fips_round_robin_dns_and_certificates_take_effect() {
         let (entries, unsupported) = entries(
             "remote_write:\n- {url: 'http://a', sigv4: {use_fips_sts_endpoint: true}}\n\
              - {url: 'http://b', round_robin_dns: true}\n\
              - {url: 'http://c', azuread: {certificate: {client_id: 00000000000000000000000000000000, tenant_id: t, \
              certificate_path: f}}}\n",
         );
-        assert_eq!(entries.iter().map(|entry| entry.url.to_string()).collect::<Vec<_>>(), ["http://a", "http://b"]);
-        let named = [
-            "remote_write",
-            "remote_write.azuread.certificate",
-            "remote_write.round_robin_dns",
-            "remote_write.sigv4.use_fips_sts_endpoint",
-        ];
-        assert_eq!(unsupported, named);
+        let [fips, round_robin, certificate] = &entries[..] else { panic!("{entries:?}") };
+        assert!(matches!(&fips.login, Some(CloudLogin::SigV4(sigv4)) if sigv4.use_fips_sts_endpoint));
+        assert!(round_robin.http_client.round_robin_dns && !fips.http_client.round_robin_dns);
+        let Some(CloudLogin::AzureAd(azure)) = &certificate.login else { panic!("{certificate:?}") };
+        assert!(matches!(&azure.identity, AzureIdentity::Certificate(certificate) if certificate.file == "f"));
+        assert_eq!(unsupported, ["remote_write"]);
     }
 }

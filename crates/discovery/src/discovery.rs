@@ -24,13 +24,15 @@ pub struct Dependencies {
     pub environment: EnvironmentProxy,
     /// The `User-Agent` of HTTP clients.
     pub user_agent: String,
+    /// Identifies the process to Kuma, unless `client_id` is set.
+    pub host_name: String,
     /// The service account of the pod in which the process runs.
     pub service_account: ServiceAccount,
     /// Where names are looked up.
     pub dns: DnsServers,
     /// If this is `None`, `ec2_sd_configs` finds nothing and calls no metadata service.
     pub aws: Option<cloud_login::aws::AwsEnvironment>,
-    /// The login environment for Azure and Google. The default calls no metadata service.
+    /// The login environment for Azure, Google, Oracle and STACKIT. The default calls no metadata service.
     pub logins: cloud_login::LoginEnvironment,
     pub openstack: config::discovery::KeystoneLogin,
     pub consul: ConsulEnvironment,

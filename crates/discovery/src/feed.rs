@@ -24,7 +24,7 @@ use crate::nomad::Nomad;
 use crate::poll::Poller;
 use crate::problems::Problems;
 use crate::publisher::Publisher;
-use crate::{Dependencies, TargetGroups, dns, file, http, providers};
+use crate::{Dependencies, TargetGroups, dns, file, http, providers, zookeeper};
 
 /// A running mechanism. Dropping it ends its tasks.
 pub(crate) struct Feed {
@@ -167,6 +167,7 @@ impl Feed {
                 poller.run(async move || nomad.refresh().await).boxed()
             }
             ServiceDiscovery::Provider(discovery) => providers::run(*discovery, dependencies, poller),
+            ServiceDiscovery::ZooKeeper(config) => zookeeper::run(config, dependencies.budget.clone(), poller).boxed(),
             ServiceDiscovery::Eureka(eureka) => {
                 let eureka = Eureka::new(&eureka, dependencies)?;
                 poller.run(async move || eureka.refresh().await).boxed()
@@ -177,7 +178,9 @@ impl Feed {
 
 /// A provider takes zero as its default of a minute, because polling without a pause uses up a cloud's rate limit.
 fn polling_interval(mechanism: &ServiceDiscovery) -> Duration {
-    let interval = mechanism.polling_interval().to_std();
-    let is_provider = matches!(mechanism, ServiceDiscovery::Provider(_));
-    if is_provider && interval.is_zero() { Duration::from_secs(60) } else { interval }
+    match (mechanism, mechanism.polling_interval().to_std()) {
+        (ServiceDiscovery::Provider(_), Duration::ZERO) => Duration::from_secs(60),
+        (ServiceDiscovery::ZooKeeper(_), _) => zookeeper::REFRESH_INTERVAL_MIN,
+        (_, interval) => interval,
+    }
 }

@@ -46,6 +46,20 @@ pub fn fuzz_server_responses(bytes: &[u8]) {
     }
 }
 
+/// A response of RDS, ElastiCache or Uyuni.
+pub fn fuzz_xml(bytes: &[u8]) {
+    if let Ok(tree) = crate::providers::xml::parse(bytes) {
+        drop(crate::providers::xml_rpc::result("fuzz", &tree));
+    }
+}
+
+/// A reply of ZooKeeper, and the same bytes as the data of a znode.
+pub fn fuzz_zookeeper(bytes: &[u8]) {
+    for target in crate::zookeeper::targets_in(bytes) {
+        assert!(target.get("__address__").is_some(), "{target}");
+    }
+}
+
 /// A DNS message. Names end with a dot.
 pub fn fuzz_dns(bytes: &[u8]) {
     for record in dns::records_in(bytes) {

@@ -1,5 +1,5 @@
 //! Finds targets: in the configuration, in files, over HTTP, and in Kubernetes, Consul, Nomad, Eureka, Docker, DNS,
-//! PuppetDB and clouds.
+//! ZooKeeper, Marathon, Kuma, Uyuni, PuppetDB and clouds.
 //!
 //! Each mechanism runs once, as a `feed`, for all jobs that configure it equally. Its `publisher` stores the last groups of
 //! each origin. A [`Discovery`] joins the feeds of a job. This crate does not interpret groups; the scraper relabels them
@@ -35,6 +35,7 @@ mod query;
 mod rest;
 #[cfg(test)]
 mod tests;
+mod zookeeper;
 
 pub use consul::ConsulEnvironment;
 pub use delays::DiscoveryDelays;

@@ -19,6 +19,12 @@ pub(crate) fn path(text: &str) -> String {
     Vec::from_iter(text.split('/').map(escape)).join("/")
 }
 
+/// Appends to the path of a URL, and keeps its query string.
+pub(crate) fn with_path(url: &str, path: &str) -> String {
+    let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+    format!("{}/{path}{query}", base.trim_end_matches('/'))
+}
+
 /// Splits a URL before its path. The second part is empty or starts with a slash.
 pub(crate) fn split_at_path(url: &str) -> (&str, &str) {
     let host = url.find("://").map_or(0, |scheme_end| scheme_end + 3);

@@ -29,7 +29,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Protects against a `Retry-After` that ends discovery for good.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// How much of a server's error is shown.
-const MESSAGE_CHARS_MAX: usize = 300;
+pub(crate) const MESSAGE_CHARS_MAX: usize = 300;
 
 /// Declares structs whose JSON fields are named in `camelCase` and may be absent.
 macro_rules! camel_case {
@@ -58,8 +58,8 @@ pub(crate) enum RestError {
 /// What is wrong with a response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestResponseError {
-    #[error("no response within {REQUEST_TIMEOUT:?}")]
-    Timeout,
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
     #[error("not sent: the server has answered 429 or 5xx with a Retry-After that has not passed")]
     Paused,
     #[error("HTTP status {status}: {message:?}")]
@@ -70,8 +70,14 @@ pub(crate) enum RestResponseError {
     Json(#[from] serde_json::Error),
     #[error("invalid XML: {0}")]
     Xml(#[from] quick_xml::Error),
+    #[error("invalid XML: it is incomplete, is nested too deeply, or has an unknown entity")]
+    Malformed,
     #[error("the response has no valid element <{0}>")]
     Element(&'static str),
+    #[error("the response has no valid field {0:?}")]
+    Field(&'static str),
+    #[error("{method} has failed: {message:?}")]
+    Fault { method: &'static str, message: String },
     #[error("the response has no list {0:?}")]
     NoList(String),
     #[error("the list has more than {PAGES_MAX} pages")]
@@ -83,7 +89,7 @@ pub(crate) enum RestResponseError {
 impl RestResponseError {
     pub(crate) fn is_rate_limit(&self) -> bool {
         // Amazon reports a rate limit with status 400.
-        matches!(self, RestResponseError::Status { message, .. } if message.contains("ThrottlingException"))
+        matches!(self, RestResponseError::Status { message, .. } if message.contains("Throttling"))
             || matches!(
                 self,
                 RestResponseError::Paused | RestResponseError::Status { status: StatusCode::TOO_MANY_REQUESTS, .. }
@@ -118,11 +124,14 @@ pub(crate) struct RestResponse {
     pub(crate) body: Vec<u8>,
     /// The header `X-Subject-Token`, in which OpenStack returns a token.
     pub(crate) subject_token: String,
+    /// The header `Opc-Next-Page`, in which Oracle Cloud names the next page.
+    pub(crate) next_page: String,
 }
 
 pub(crate) struct RestClient {
     client: Client,
     login: Option<Login>,
+    timeout: Duration,
     retry_delay_min: Duration,
     /// The end of a long `Retry-After`.
     paused_until: Mutex<Option<Instant>>,
@@ -137,9 +146,15 @@ impl RestClient {
         Ok(RestClient {
             client: dependencies.client(http_client)?,
             login: login.map(|login| Login::new(&login, &dependencies.logins)).transpose()?,
+            timeout: REQUEST_TIMEOUT,
             retry_delay_min: dependencies.delays.rest_retry_min,
             paused_until: Mutex::default(),
         })
+    }
+
+    /// For a server that waits up to `wait` for a change before it responds.
+    pub(crate) fn for_long_polls(self, wait: Duration) -> RestClient {
+        RestClient { timeout: wait + REQUEST_TIMEOUT, ..self }
     }
 
     pub(crate) async fn get_json<T: DeserializeOwned>(&self, url: &str) -> Result<T, RestError> {
@@ -159,8 +174,8 @@ impl RestClient {
         }
         let mut retries = 0;
         loop {
-            let result = tokio::time::timeout(REQUEST_TIMEOUT, self.send_once(request)).await;
-            let result = result.unwrap_or_else(|_| Err(request.error(RestResponseError::Timeout)));
+            let result = tokio::time::timeout(self.timeout, self.send_once(request)).await;
+            let result = result.unwrap_or_else(|_| Err(request.error(RestResponseError::Timeout(self.timeout))));
             let Err(RestError::Response {
                 error: fault @ RestResponseError::Status { status, retry_after, .. }, ..
             }) = &result
@@ -198,9 +213,10 @@ impl RestClient {
         }
         let retry_after = retry_after(&response);
         let subject_token = response.header(&HeaderName::from_static("x-subject-token")).to_owned();
+        let next_page = response.header(&HeaderName::from_static("opc-next-page")).to_owned();
         let body = response.read(BODY_BYTES_MAX, 0).await.map_err(|error| request.error(error.into()))?;
         if status.is_success() {
-            return Ok(RestResponse { body, subject_token });
+            return Ok(RestResponse { body, subject_token, next_page });
         }
         Err(request.error(RestResponseError::Status { status, message: error_message(&body), retry_after }))
     }

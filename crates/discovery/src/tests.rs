@@ -1,8 +1,10 @@
 //! Tests Consul, Docker, DNS and EC2 against servers that replay recorded responses.
 
+mod provider_sessions;
 mod providers;
 mod rest;
 mod servers;
+mod zookeeper;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -29,9 +31,14 @@ pub(crate) fn quick() -> Dependencies {
     Dependencies { delays, ..Dependencies::default() }
 }
 
+/// A folder with made-up keys and certificates.
+fn keys() -> PathBuf {
+    harness::checkout().join("fuzz/corpus/cloud_login_keys")
+}
+
 /// Starts an entry of `<mechanism>_sd_configs`. `{address}` in it is the server.
 pub(crate) fn start(mechanism: &str, sd_config: &Value, address: &str, dependencies: &Dependencies) -> Discovery {
-    let sd_config = sd_config.to_string().replace("{address}", address);
+    let sd_config = sd_config.to_string().replace("{address}", address).replace("{keys}", keys().to_str().unwrap());
     let yaml = format!("scrape_configs: [{{job_name: j, {mechanism}_sd_configs: [{sd_config}]}}]");
     let parsed = config::parse(&yaml, "/", &Defaults::default(), &|_| None).unwrap();
     Discovery::start(&parsed.scrape_configs[0].service_discoveries, dependencies).unwrap()

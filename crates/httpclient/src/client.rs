@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, percent_encode};
 
 use crate::address::{host_and_port, uri_of};
+use crate::address_order::AddressOrder;
 use crate::body::{BodyError, Inflate};
 use crate::connect::{ConnectError, Connector, proxy_authorization};
 use crate::lookup::AwaitedNames;
@@ -200,7 +201,13 @@ impl Client {
         reject_unsupported(config)?;
         let proxy = ProxyRule::new(&config.proxy, environment)?;
         let awaited = AwaitedNames::default();
-        let connector = Connector { proxy: proxy.clone(), tls: None, socket: None, awaited: awaited.clone() };
+        let connector = Connector {
+            proxy: proxy.clone(),
+            tls: None,
+            socket: None,
+            awaited: awaited.clone(),
+            order: AddressOrder::from_config(config),
+        };
         let options = ConnectionOptions::default();
         let plain = Pool::new(connector, options);
         let tokens = match &config.authentication {
@@ -359,7 +366,13 @@ impl Client {
     }
 
     fn connector(&self, tls: Option<Tls>) -> Connector {
-        Connector { proxy: self.proxy.clone(), tls, socket: None, awaited: self.awaited.clone() }
+        Connector {
+            proxy: self.proxy.clone(),
+            tls,
+            socket: None,
+            awaited: self.awaited.clone(),
+            order: AddressOrder::from_config(&self.config),
+        }
     }
 
     fn pool_for(&self, uri: &Uri) -> Result<Arc<Pool>, FetchError> {

@@ -21,6 +21,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::client::TlsStream;
 use tower::ServiceExt;
 
+use crate::address_order::AddressOrder;
 use crate::late_dials::LateDials;
 use crate::lookup::AwaitedNames;
 use crate::pool::SettingsReader;
@@ -126,6 +127,7 @@ pub(crate) struct Connector {
     /// A Unix socket that stands for every host.
     pub(crate) socket: Option<String>,
     pub(crate) awaited: AwaitedNames,
+    pub(crate) order: AddressOrder,
 }
 
 impl Connector {
@@ -148,10 +150,10 @@ impl Connector {
         let is_https = target.scheme_str() == Some("https");
         let mut proxy = self.proxy.proxy_of(&target);
         let mut tcp = match proxy {
-            Some(proxy) => {
-                dial(proxy, &target, &self.awaited).await.map_err(|e| ConnectError::DialProxy(Box::new(e)))?
-            }
-            None => dial(&target, &target, &self.awaited).await?,
+            Some(proxy) => dial(proxy, &target, &self.awaited, self.order)
+                .await
+                .map_err(|e| ConnectError::DialProxy(Box::new(e)))?,
+            None => dial(&target, &target, &self.awaited, self.order).await?,
         };
         // After this, the connection is like a direct one.
         if let Some(proxy) = proxy.take_if(|proxy| socks::is_socks(proxy)) {
@@ -229,7 +231,7 @@ pub(crate) fn proxy_authorization(proxy: &Uri) -> Option<String> {
 }
 
 /// Connects to `uri`, which is `target` or its proxy.
-async fn dial(uri: &Uri, target: &Uri, awaited: &AwaitedNames) -> Result<TcpStream, ConnectError> {
+async fn dial(uri: &Uri, target: &Uri, awaited: &AwaitedNames, order: AddressOrder) -> Result<TcpStream, ConnectError> {
     let host = address::host(uri)?;
     let port = address::port(uri)?;
     let listed = awaited.insert(target, &host);
@@ -239,6 +241,7 @@ async fn dial(uri: &Uri, target: &Uri, awaited: &AwaitedNames) -> Result<TcpStre
     for address in &mut addresses {
         address.set_port(port);
     }
+    order.apply(&mut addresses);
     dial_any(addresses.into_iter(), ConnectError::NoAddress { host: host.to_string() }).await
 }
 

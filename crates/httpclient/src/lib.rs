@@ -11,6 +11,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod address;
+mod address_order;
 mod body;
 mod client;
 mod connect;

@@ -66,6 +66,7 @@ impl OAuth2Tokens {
             tls: config.tls.clone(),
             follow_redirects: true,
             enable_http2: true,
+            round_robin_dns: false,
             proxy: config.proxy.clone(),
             headers: BTreeMap::new(),
         };

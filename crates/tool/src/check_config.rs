@@ -6,7 +6,7 @@ use std::path::Path;
 use config::http_client::{Authentication, HttpClientConfig, TlsConfig, ValueSource};
 use config::{
     AlertmanagerConfig, Config, Defaults, EnvironmentLookup, FileAccess, LoadError, ScrapeConfig, ServiceDiscovery,
-    TargetFormat, TargetGroup, UnsupportedBlock, parse_target_groups,
+    TargetFormat, TargetGroup, parse_target_groups,
 };
 use model::quote::Quoted;
 use model::{DurationMs, LabelsBuilder};
@@ -24,7 +24,7 @@ pub struct TargetChecks<'a> {
     /// Returns an error if the server rejects a configuration that is valid for Prometheus.
     pub supported: &'a dyn Fn(&Config) -> Result<(), String>,
     /// The blocks of a configuration that are valid, and that the server does not act on.
-    pub without_effect: &'a dyn Fn(&Config) -> Vec<UnsupportedBlock>,
+    pub without_effect: &'a dyn Fn(&Config) -> Vec<&'static str>,
     /// The name in the first `%{NAME}` of a configuration file.
     pub first_variable: &'a dyn Fn(&str) -> Option<String>,
     /// Reads an environment variable.
@@ -148,7 +148,7 @@ fn check(
         check_discoveries(&alertmanager.service_discoveries, checks.syntax_only, named, &mut check, warnings)?;
     }
     (targets.supported)(config)?;
-    for UnsupportedBlock { block, .. } in (targets.without_effect)(config) {
+    for block in (targets.without_effect)(config) {
         warnings.push(format!("{block} is not supported by Narthex and has no effect"));
     }
     Ok(ConfigReferences { rule_files, jobs: config.scrape_configs.clone() })

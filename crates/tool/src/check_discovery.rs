@@ -38,13 +38,10 @@ pub fn job(
     expanded_variable: Option<config::EnvironmentLookup<'_>>,
     console: &mut Console<'_>,
 ) -> io::Result<Option<ScrapeConfig>> {
-    let (jobs, unsupported) = match check_config::load(file, false, variable, expanded_variable) {
-        Ok(config) => (config.scrape_configs, config.unsupported),
+    let jobs = match check_config::load(file, false, variable, expanded_variable) {
+        Ok(config) => config.scrape_configs,
         Err(problem) => return writeln!(console.err, "Cannot load config {problem}").map(|()| None),
     };
-    for block in unsupported.iter().filter(|block| block.jobs.iter().any(|job| job == name)) {
-        writeln!(console.err, "  WARNING: {} is not supported, so the server rejects this file", block.block)?;
-    }
     let job = jobs.iter().find(|job| job.job_name == name).cloned();
     if job.is_none() {
         writeln!(console.err, "Job {name} not found. Select one of:")?;

@@ -67,21 +67,6 @@ fn check_rules(folder: &Folder, file: &str, options: &str) -> (CommandOutcome, S
 }
 
 #[test]
-fn a_missing_mechanism_of_discovery_is_named_for_its_job() {
-    let jobs = "scrape_configs: [{job_name: a, aws_sd_configs: [{role: rds}]}, {job_name: b}]";
-    let folder = Folder::with(&[("p.yml", jobs)]);
-    for (job, expected) in
-        [("a", "  WARNING: aws_sd_configs is not supported, so the server rejects this file\n"), ("b", "")]
-    {
-        let (_, _, warnings) = folder.run(|console| {
-            assert!(check_discovery::job(&folder.path("p.yml"), job, &|_| None, None, console).unwrap().is_some());
-            CommandOutcome::Good
-        });
-        assert_eq!(warnings, expected);
-    }
-}
-
-#[test]
 fn rule_files_are_checked() {
     let folder = Folder::with(&[
         ("good.yml", RULES),
@@ -168,7 +153,7 @@ fn check_config_of(
 ) -> (CommandOutcome, String, String) {
     let targets = TargetChecks {
         supported: &|_| Ok(()),
-        without_effect: &|config| config.unsupported.iter().filter(|b| b.block == "runtime").cloned().collect(),
+        without_effect: &|config| config.unsupported.iter().copied().filter(|block| *block == "runtime").collect(),
         scrape: &|group, source, _| match group.targets.iter().find(|target| target.starts_with("bad")) {
             Some(target) => Err(format!("{target} in group {source}")),
             None => Ok(()),

@@ -57,6 +57,7 @@ pub(crate) fn discovery() -> discovery::Dependencies {
     discovery::Dependencies {
         environment: proxies(),
         user_agent: user_agent(),
+        host_name: server::host_name(),
         service_account: ServiceAccount {
             host: service("HOST"),
             port: service("PORT"),

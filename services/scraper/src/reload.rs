@@ -114,7 +114,6 @@ mod tests {
                 "ServiceMonitor a/bad",
                 jobs("{\"scrape_configs\": [{\"job_name\": \"b\", \"scheme\": 1, \"x\": 2}]}"),
             ),
-            object("ScrapeConfig a/aws", jobs("scrape_configs: [{job_name: c, aws_sd_configs: [{role: rds}]}]")),
             object("ScrapeConfig a/own", jobs("scrape_configs: [{job_name: own}]")),
             object("Probe a/secret", Contribution::Nothing("no secret".to_owned())),
             object("PrometheusRule a/r", Contribution::Rules("{}".to_owned())),
@@ -123,7 +122,7 @@ mod tests {
         let names: Vec<&str> = monitored.jobs.iter().map(|job| job.job_name.as_str()).collect();
         assert_eq!(names, ["a"]);
         assert_eq!(monitored.jobs[0].scrape_interval, model::DurationMs::secs(7));
-        let expected = ["ServiceMonitor a/bad", "ScrapeConfig a/aws", "Probe a/secret", "ScrapeConfig a/own"];
+        let expected = ["ServiceMonitor a/bad", "Probe a/secret", "ScrapeConfig a/own"];
         assert_eq!(monitored.rejected.len(), expected.len(), "{:?}", monitored.rejected);
         for (rejected, expected) in monitored.rejected.iter().zip(expected) {
             assert!(format!("{rejected:?}").contains(expected), "{rejected:?}");

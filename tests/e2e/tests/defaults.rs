@@ -143,16 +143,6 @@ fn a_deletion_covers_exemplars_and_takes_no_unknown_parameter() -> Result<()> {
 }
 
 #[test]
-fn a_job_with_unsupported_discovery_stops_the_start() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let config = "scrape_configs: [{job_name: a, kuma_sd_configs: [{server: 'http://127.0.0.1:1'}]}]";
-    let error = Setup::narthex(folder.path())?.with_config(config).start().err();
-    let error = format!("{error:?}");
-    ensure!(error.contains("kuma_sd_configs (jobs: a) is not supported"), "{error}");
-    Ok(())
-}
-
-#[test]
 fn every_recipe_for_remote_write_sends_native_histograms() -> Result<()> {
     const PAGES: [&str; 6] = [
         include_str!("../../../README.md"),

@@ -88,24 +88,6 @@ async fn a_variable_without_its_flag_is_reported() {
     assert!(active.last_reload().notices.is_empty());
 }
 
-#[tokio::test]
-async fn a_missing_mechanism_of_discovery_fails_a_reload() {
-    let folder = tempfile::tempdir().unwrap();
-    let source = source(folder.path());
-    let (active, _stop) = start(source.clone(), "runtime: {gogc: 50}", Reloaders::default()).await;
-    for (text, expected) in [
-        ("scrape_configs: [{job_name: a, aws_sd_configs: [{role: rds}]}]", "aws_sd_configs (jobs: a) is not supported"),
-        (
-            "alerting: {alertmanagers: [{aws_sd_configs: [{role: rds}]}]}",
-            "alertmanagers.aws_sd_configs is not supported",
-        ),
-    ] {
-        std::fs::write(&source.file, text).unwrap();
-        let error = active.reload().await.unwrap_err().to_string();
-        assert!(error.contains(expected), "{error}");
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_changed_file_is_reloaded() {
     let folder = tempfile::tempdir().unwrap();

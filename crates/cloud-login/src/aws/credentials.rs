@@ -9,7 +9,7 @@ use httpclient::header::HOST;
 use httpclient::{EnvironmentProxy, HeaderMap, Method, UnsupportedOption};
 use hyper::Request;
 use parking_lot::Mutex;
-use reqsign::aws::{Credential, IMDSv2RegionProvider, RequestSigner};
+use reqsign::aws::{Credential, IMDSv2RegionProvider, PercentEncodingMode, RequestSigner};
 use reqsign::time::Timestamp;
 use reqsign::{Context, RustCryptoProvider, SignRequest, SigningCredential};
 use tokio::time::Instant;
@@ -45,6 +45,30 @@ impl From<reqsign::Error> for Error {
     fn from(error: reqsign::Error) -> Error {
         Error::Source(Arc::new(error))
     }
+}
+
+/// Adds a signature (version 4) by fixed keys to the headers of a request.
+pub async fn sign_with(
+    credential: &Credential,
+    method: Method,
+    service: &str,
+    region: &str,
+    url: &str,
+    headers: HeaderMap,
+    body: &[u8],
+) -> Result<HeaderMap, Error> {
+    let hash = reqsign::hash::hex_sha256(&RustCryptoProvider, body)?;
+    let request = Request::builder().method(method).uri(url).header("x-amz-content-sha256", hash).body(());
+    let (mut head, ()) = request.map_err(|e| reqsign::Error::request_invalid(format!("{url}: {e}")))?.into_parts();
+    head.headers.extend(headers);
+    let context = Context::new().with_crypto(RustCryptoProvider);
+    // All services except S3 sign a path that is escaped twice.
+    let mode = if service == "s3" { PercentEncodingMode::Single } else { PercentEncodingMode::Double };
+    let signer = RequestSigner::new(service, region).with_percent_encoding_mode(mode);
+    signer.sign_request(&context, &mut head, Some(credential), None).await?;
+    // The HTTP client sends the same host itself, in the form that its HTTP version requires.
+    head.headers.remove(HOST);
+    Ok(head.headers)
 }
 
 /// Finds credentials when they are needed, and renews them.
@@ -123,15 +147,7 @@ impl Credentials {
         body: &[u8],
     ) -> Result<HeaderMap, Error> {
         let credential = self.current(region).await?;
-        let hash = reqsign::hash::hex_sha256(&RustCryptoProvider, body)?;
-        let request = Request::builder().method(method).uri(url).header("x-amz-content-sha256", hash).body(());
-        let (mut head, ()) = request.map_err(|e| reqsign::Error::request_invalid(format!("{url}: {e}")))?.into_parts();
-        head.headers.extend(headers);
-        let context = Context::new().with_crypto(RustCryptoProvider);
-        RequestSigner::new(service, region).sign_request(&context, &mut head, Some(&credential), None).await?;
-        // The HTTP client sends the same host itself, in the form that its HTTP version requires.
-        head.headers.remove(HOST);
-        Ok(head.headers)
+        sign_with(&credential, method, service, region, url, headers, body).await
     }
 
     /// The last result, unless another search is due.

@@ -7,7 +7,7 @@ use config::HttpClientConfig;
 use httpclient::EnvironmentProxy;
 use reqsign::StaticEnv;
 
-const VARIABLES: [&str; 26] = [
+const VARIABLES: [&str; 29] = [
     "AWS_ACCESS_KEY_ID",
     "AWS_CONFIG_FILE",
     "AWS_CONTAINER_AUTHORIZATION_TOKEN",
@@ -21,7 +21,10 @@ const VARIABLES: [&str; 26] = [
     "AWS_ENDPOINT_URL",
     "AWS_ENDPOINT_URL_EC2",
     "AWS_ENDPOINT_URL_ECS",
+    "AWS_ENDPOINT_URL_ELASTICACHE",
+    "AWS_ENDPOINT_URL_KAFKA",
     "AWS_ENDPOINT_URL_LIGHTSAIL",
+    "AWS_ENDPOINT_URL_RDS",
     "AWS_ENDPOINT_URL_STS",
     "AWS_PROFILE",
     "AWS_REGION",
@@ -54,6 +57,19 @@ const PARTITIONS: [(&str, &str); 6] = [
     ("us-isof-", "csp.hci.ic.gov"),
 ];
 
+/// Set by `use_fips_sts_endpoint`, and not read from the process.
+pub(crate) const USE_FIPS: &str = "AWS_USE_FIPS_ENDPOINT";
+
+/// The host of STS with FIPS 140 in a region. In GovCloud, that is the usual host.
+pub(crate) fn fips_sts_host(region: &str) -> String {
+    let service = if region.starts_with("us-gov-") { "sts" } else { "sts-fips" };
+    format!("{service}.{region}.{}", domain(region))
+}
+
+fn domain(region: &str) -> &'static str {
+    PARTITIONS.iter().find(|(start, _)| region.starts_with(start)).map_or("amazonaws.com", |(_, domain)| domain)
+}
+
 /// The environment variables that concern Amazon's services. Empty variables count as unset.
 #[derive(Clone)]
 pub struct AwsEnvironment(HashMap<String, String>);
@@ -77,9 +93,16 @@ impl AwsEnvironment {
 
     /// The URL of a service such as `ec2`.
     pub fn endpoint(&self, service: &str, region: &str) -> String {
-        let partition = PARTITIONS.iter().find(|(start, _)| region.starts_with(start));
-        let domain = partition.map_or("amazonaws.com", |(_, domain)| domain);
-        self.custom_endpoint(service).unwrap_or_else(|| format!("https://{service}.{region}.{domain}"))
+        self.custom_endpoint(service).unwrap_or_else(|| format!("https://{service}.{region}.{}", domain(region)))
+    }
+
+    pub(crate) fn with_fips_sts(mut self, is_set: bool) -> AwsEnvironment {
+        self.0.extend(is_set.then(|| (USE_FIPS.to_owned(), "true".to_owned())));
+        self
+    }
+
+    pub(crate) fn has_fips_sts(&self) -> bool {
+        self.0.contains_key(USE_FIPS)
     }
 
     /// HTTP client settings for callers that have none of their own. They use the proxy from the environment.

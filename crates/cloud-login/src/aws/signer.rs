@@ -25,6 +25,7 @@ impl Signer {
             profile: config.profile.clone(),
             role: config.role_arn.clone().map(|arn| AssumedRole { arn, external_id: config.external_id.clone() }),
         };
+        let environment = &environment.clone().with_fips_sts(config.use_fips_sts_endpoint);
         let (http_client, proxies) = environment.http_client();
         Ok(Signer {
             credentials: Credentials::new(identity, environment, &http_client, &proxies)?,

@@ -8,6 +8,7 @@ use reqsign::aws::{
 use reqsign::{Context, ProvideCredential, Signer};
 
 use crate::aws::Error;
+use crate::aws::environment::{USE_FIPS, fips_sts_host};
 
 /// The credential settings of a configuration. The default leaves everything to the environment.
 #[derive(Clone, Debug, Default)]
@@ -69,6 +70,10 @@ impl AssumedRole {
             .with_region(region.to_owned())
             .with_regional_sts_endpoint();
         let role = self.external_id.iter().fold(role, |role, id| role.with_external_id(id.clone()));
+        let role = match context.env_var(USE_FIPS) {
+            Some(_) => role.with_sts_endpoint(format!("https://{}", fips_sts_host(region))),
+            None => role,
+        };
         role.provide_credential(context).await
     }
 }

@@ -165,6 +165,23 @@ async fn a_role_is_assumed_once_in_its_partition() {
     assert!(request.contains("ExternalId=outside"), "{request}");
 }
 
+#[tokio::test]
+async fn with_fips_a_role_is_assumed_at_the_fips_host() {
+    let machine = Machine::start().await;
+    let sigv4 =
+        format!("{{region: us-east-2, access_key: a, secret_key: s, role_arn: '{ROLE}', use_fips_sts_endpoint: true}}");
+    let text = format!("remote_write: [{{url: '{}', sigv4: {sigv4}}}]", machine.url);
+    let config = config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap();
+    let environment = crate::LoginEnvironment::read(&|name| match name {
+        "AWS_ENDPOINT_URL_STS" | "AWS_EC2_METADATA_SERVICE_ENDPOINT" => Some(machine.url.clone()),
+        _ => None,
+    });
+    let login = crate::Login::new(config.remote_write[0].login.as_ref().unwrap(), &environment).unwrap();
+    login.authorize(&machine.url, httpclient::HeaderMap::new(), b"").await.unwrap();
+    let requests = machine.requests.lock();
+    assert!(requests[0].contains("Host: sts-fips.us-east-2.amazonaws.com\r"), "{requests:?}");
+}
+
 async fn skip(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time).await;

@@ -12,6 +12,7 @@ use hyper::{Request, Response};
 use reqsign::{CommandExecute, CommandOutput, Context, Error, FileRead, HttpSend, Result, RustCryptoProvider};
 
 use crate::aws::AwsEnvironment;
+use crate::aws::environment::fips_sts_host;
 
 /// Maximum size of a response, to protect memory. Credentials have a few kilobytes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -27,6 +28,7 @@ pub(crate) struct Transport {
     /// The client for metadata services, which no proxy can reach.
     metadata: Arc<Client>,
     sts_endpoint: Option<String>,
+    has_fips_sts: bool,
 }
 
 impl Transport {
@@ -43,7 +45,24 @@ impl Transport {
         let services = HttpClientConfig { tls, proxy, enable_http2: false, ..direct.clone() };
         let client = |config| Client::new(config, proxies, "Narthex").map(Arc::new);
         let sts_endpoint = environment.custom_endpoint("sts");
-        Ok(Transport { services: client(&services)?, metadata: client(&direct)?, sts_endpoint })
+        Ok(Transport {
+            services: client(&services)?,
+            metadata: client(&direct)?,
+            sts_endpoint,
+            has_fips_sts: environment.has_fips_sts(),
+        })
+    }
+
+    /// Where a request for `host` goes instead, if that is a host of STS. `reqsign` has no FIPS option for web identities
+    /// and for roles of profiles.
+    fn sts_endpoint(&self, host: &str) -> Option<String> {
+        let ("sts" | "sts-fips", rest) = host.split_once('.')? else { return None };
+        let region = match rest.split('.').next()? {
+            // The global host is in this region.
+            "amazonaws" => "us-east-1",
+            region => region,
+        };
+        self.sts_endpoint.clone().or_else(|| self.has_fips_sts.then(|| format!("https://{}", fips_sts_host(region))))
     }
 
     pub(crate) fn context(&self) -> Context {
@@ -64,9 +83,8 @@ impl fmt::Debug for Transport {
 impl HttpSend for Transport {
     async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>> {
         let (head, body) = request.into_parts();
-        let is_sts = head.uri.host().is_some_and(|host| host.starts_with("sts."));
-        let url = match (&self.sts_endpoint, head.uri.path_and_query()) {
-            (Some(endpoint), Some(path)) if is_sts => format!("{}{path}", endpoint.trim_end_matches('/')),
+        let url = match (head.uri.host().and_then(|host| self.sts_endpoint(host)), head.uri.path_and_query()) {
+            (Some(endpoint), Some(path)) => format!("{}{path}", endpoint.trim_end_matches('/')),
             _ => head.uri.to_string(),
         };
         let is_metadata = head.uri.scheme_str() == Some("http");
@@ -104,4 +122,25 @@ impl CommandExecute for Transport {
 
 fn unexpected(error: impl fmt::Display) -> Error {
     Error::unexpected(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_fips_each_request_to_sts_goes_to_a_fips_host() {
+        for (is_set, host, expected) in [
+            (false, "sts.us-east-2.amazonaws.com", None),
+            (true, "sts.us-east-2.amazonaws.com", Some("https://sts-fips.us-east-2.amazonaws.com")),
+            (true, "sts.amazonaws.com", Some("https://sts-fips.us-east-1.amazonaws.com")),
+            (true, "sts.us-gov-west-1.amazonaws.com", Some("https://sts.us-gov-west-1.amazonaws.com")),
+            (true, "portal.sso.us-east-2.amazonaws.com", None),
+        ] {
+            let environment = AwsEnvironment::default().with_fips_sts(is_set);
+            let (http_client, proxies) = environment.http_client();
+            let transport = Transport::new(&environment, &http_client, &proxies).unwrap();
+            assert_eq!(transport.sts_endpoint(host).as_deref(), expected, "{host}");
+        }
+    }
 }

@@ -1,11 +1,11 @@
-//! Providers whose APIs list machines as JSON.
+//! Providers whose APIs list machines or services.
 
 use model::DurationMs;
 
-use super::Ec2Discovery;
+use super::{Ec2Discovery, Kuma, Marathon, Oci, Outscale, Stackit, Triton, Uyuni};
 use crate::http_client::{HttpClientConfig, TlsConfig};
 use crate::raw::discovery::RawDiscoveries;
-use crate::raw::discovery::aws::{AwsSd, Ec2Sd, EcsSd};
+use crate::raw::discovery::aws::{AwsSd, Ec2Sd, EcsSd, ElasticacheSd, MskSd, RdsSd};
 use crate::raw::discovery::hosting::{OpenStackSd, OvhCloudSd, ScalewaySd};
 use crate::raw::http_client::RawHttpClient;
 use crate::secret::Secret;
@@ -25,29 +25,43 @@ pub enum DiscoveryProvider {
     DigitalOceanDroplets,
     /// `aws_sd_configs` with the role `ec2`.
     Ec2(Box<Ec2Discovery>),
-    Ecs(Ecs),
+    Ecs(AwsClusters),
+    ElastiCache(AwsClusters),
     HetznerCloud {
         label_selector: String,
     },
     HetznerRobot,
+    Ionos {
+        datacenter_id: String,
+    },
+    Kuma(Kuma),
     /// Has the settings of EC2, without filters.
     Lightsail(Box<Ec2Discovery>),
     Linode {
         region: String,
         tag_separator: String,
     },
+    Marathon(Marathon),
+    Msk(AwsClusters),
+    Oci(Oci),
     OpenStack(Box<OpenStack>),
+    Outscale(Outscale),
     OvhDedicatedServers(OvhCloud),
     OvhVps(OvhCloud),
     PuppetDb(PuppetDb),
+    Rds(AwsClusters),
     ScalewayBaremetal(Scaleway),
     ScalewayInstances(Scaleway),
+    Stackit(Stackit),
+    Triton(Triton),
+    Uyuni(Uyuni),
     Vultr,
 }
 
+/// A service of Amazon that has clusters.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Ecs {
-    /// Region, endpoint and credentials.
+pub struct AwsClusters {
+    /// Region, endpoint, credentials and filters.
     pub access: Box<Ec2Discovery>,
     /// Empty for all clusters.
     pub clusters: Vec<String>,
@@ -120,13 +134,24 @@ impl DiscoveryProvider {
             DiscoveryProvider::DigitalOceanDatabases | DiscoveryProvider::DigitalOceanDroplets => "digitalocean",
             DiscoveryProvider::Ec2(_) => "ec2",
             DiscoveryProvider::Ecs(_) => "ecs",
+            DiscoveryProvider::ElastiCache(_) => "elasticache",
             DiscoveryProvider::HetznerCloud { .. } | DiscoveryProvider::HetznerRobot => "hetzner",
+            DiscoveryProvider::Ionos { .. } => "ionos",
+            DiscoveryProvider::Kuma(_) => "kuma",
             DiscoveryProvider::Lightsail(_) => "lightsail",
             DiscoveryProvider::Linode { .. } => "linode",
+            DiscoveryProvider::Marathon(_) => "marathon",
+            DiscoveryProvider::Msk(_) => "msk",
+            DiscoveryProvider::Oci(_) => "oci",
             DiscoveryProvider::OpenStack(_) => "openstack",
+            DiscoveryProvider::Outscale(_) => "outscale",
             DiscoveryProvider::OvhDedicatedServers(_) | DiscoveryProvider::OvhVps(_) => "ovhcloud",
             DiscoveryProvider::PuppetDb(_) => "puppetdb",
+            DiscoveryProvider::Rds(_) => "rds",
             DiscoveryProvider::ScalewayBaremetal(_) | DiscoveryProvider::ScalewayInstances(_) => "scaleway",
+            DiscoveryProvider::Stackit(_) => "stackit",
+            DiscoveryProvider::Triton(_) => "triton",
+            DiscoveryProvider::Uyuni(_) => "uyuni",
             DiscoveryProvider::Vultr => "vultr",
         }
     }
@@ -171,9 +196,19 @@ macro_rules! ec2_fields {
     };
 }
 
+/// Converts the record of a service with clusters to the provider `$variant`.
+macro_rules! from_clusters {
+    ($variant:ident, $sd:ident, $filters:expr) => {{
+        let access = Box::new(Ec2Discovery::from_raw(&Ec2Sd { filters: $filters, ..ec2_fields!($sd) }));
+        let clusters =
+            AwsClusters { access, clusters: $sd.clusters.clone(), request_concurrency: $sd.request_concurrency };
+        Self::new(DiscoveryProvider::$variant(clusters), $sd.port, $sd.refresh_interval, &$sd.http_client)
+    }};
+}
+
 impl ProviderDiscovery {
     pub(super) fn from_raw(raw: &RawDiscoveries) -> Vec<ProviderDiscovery> {
-        let mut out = Vec::from_iter(raw.aws_sd_configs.iter().flatten().filter_map(Self::from_aws));
+        let mut out = Vec::from_iter(raw.aws_sd_configs.iter().flatten().map(Self::from_aws));
         for sd in raw.digitalocean_sd_configs.iter().flatten() {
             let provider = if sd.role.0 == "databases" {
                 DiscoveryProvider::DigitalOceanDatabases
@@ -182,11 +217,8 @@ impl ProviderDiscovery {
             };
             out.push(Self::new(provider, sd.port, sd.refresh_interval, &sd.http_client));
         }
-        for sd in raw.ecs_sd_configs.iter().flatten() {
-            let access = Box::new(Ec2Discovery::from_raw(&ec2_fields!(sd)));
-            let ecs = Ecs { access, clusters: sd.clusters.clone(), request_concurrency: sd.request_concurrency };
-            out.push(Self::new(DiscoveryProvider::Ecs(ecs), sd.port, sd.refresh_interval, &sd.http_client));
-        }
+        out.extend(raw.ecs_sd_configs.iter().flatten().map(|sd| from_clusters!(Ecs, sd, Vec::new())));
+        out.extend(raw.elasticache_sd_configs.iter().flatten().map(|sd| from_clusters!(ElastiCache, sd, Vec::new())));
         for sd in raw.hetzner_sd_configs.iter().flatten() {
             let label_selector = sd.label_selector.clone();
             let provider = if sd.role.0 == "robot" {
@@ -196,6 +228,11 @@ impl ProviderDiscovery {
             };
             out.push(Self::new(provider, sd.port, sd.refresh_interval, &sd.http_client));
         }
+        for sd in raw.ionos_sd_configs.iter().flatten() {
+            let provider = DiscoveryProvider::Ionos { datacenter_id: sd.datacenter_id.clone() };
+            out.push(Self::new(provider, sd.port, sd.refresh_interval, &sd.http_client));
+        }
+        out.extend(raw.kuma_sd_configs.iter().flatten().map(Self::from_kuma));
         for sd in raw.lightsail_sd_configs.iter().flatten() {
             let provider = DiscoveryProvider::Lightsail(Box::new(Ec2Discovery::from_raw(&ec2_fields!(sd))));
             out.push(Self::new(provider, sd.port, sd.refresh_interval, &sd.http_client));
@@ -205,22 +242,29 @@ impl ProviderDiscovery {
                 DiscoveryProvider::Linode { region: sd.region.clone(), tag_separator: sd.tag_separator.clone() };
             out.push(Self::new(provider, sd.port, sd.refresh_interval, &sd.http_client));
         }
+        out.extend(raw.marathon_sd_configs.iter().flatten().map(Self::from_marathon));
+        out.extend(raw.msk_sd_configs.iter().flatten().map(|sd| from_clusters!(Msk, sd, Vec::new())));
+        out.extend(raw.oci_sd_configs.iter().flatten().map(Self::from_oci));
         out.extend(raw.openstack_sd_configs.iter().flatten().map(Self::from_openstack));
+        out.extend(raw.outscale_sd_configs.iter().flatten().map(Self::from_outscale));
         out.extend(raw.ovhcloud_sd_configs.iter().flatten().map(Self::from_ovhcloud));
         for sd in raw.puppetdb_sd_configs.iter().flatten() {
             let puppet =
                 PuppetDb { url: sd.url.clone(), query: sd.query.clone(), include_parameters: sd.include_parameters };
             out.push(Self::new(DiscoveryProvider::PuppetDb(puppet), sd.port, sd.refresh_interval, &sd.http_client));
         }
+        out.extend(raw.rds_sd_configs.iter().flatten().map(|sd| from_clusters!(Rds, sd, sd.filters.clone())));
         out.extend(raw.scaleway_sd_configs.iter().flatten().map(Self::from_scaleway));
+        out.extend(raw.stackit_sd_configs.iter().flatten().map(Self::from_stackit));
+        out.extend(raw.triton_sd_configs.iter().flatten().map(Self::from_triton));
+        out.extend(raw.uyuni_sd_configs.iter().flatten().map(Self::from_uyuni));
         for sd in raw.vultr_sd_configs.iter().flatten() {
             out.push(Self::new(DiscoveryProvider::Vultr, sd.port, sd.refresh_interval, &sd.http_client));
         }
         out
     }
 
-    /// `None` if the role is not supported.
-    pub(crate) fn from_aws(sd: &AwsSd) -> Option<ProviderDiscovery> {
+    fn from_aws(sd: &AwsSd) -> ProviderDiscovery {
         let mut ec2 = Ec2Sd { filters: sd.filters.clone(), ..ec2_fields!(sd) };
         if sd.port != 0 {
             ec2.port = sd.port;
@@ -229,14 +273,21 @@ impl ProviderDiscovery {
             ec2.refresh_interval = sd.refresh_interval;
         }
         let access = Box::new(Ec2Discovery::from_raw(&ec2));
-        let request_concurrency = EcsSd::defaults().request_concurrency;
+        let clusters = |request_concurrency| AwsClusters {
+            access: access.clone(),
+            clusters: sd.clusters.clone(),
+            request_concurrency,
+        };
         let provider = match sd.role.0.as_str() {
             "ec2" => DiscoveryProvider::Ec2(access),
-            "ecs" => DiscoveryProvider::Ecs(Ecs { access, clusters: sd.clusters.clone(), request_concurrency }),
+            "ecs" => DiscoveryProvider::Ecs(clusters(EcsSd::defaults().request_concurrency)),
+            "elasticache" => DiscoveryProvider::ElastiCache(clusters(ElasticacheSd::defaults().request_concurrency)),
             "lightsail" => DiscoveryProvider::Lightsail(access),
-            _ => return None,
+            "msk" => DiscoveryProvider::Msk(clusters(MskSd::defaults().request_concurrency)),
+            // `rds`. Validation has rejected other roles.
+            _ => DiscoveryProvider::Rds(clusters(RdsSd::defaults().request_concurrency)),
         };
-        Some(Self::new(provider, ec2.port, ec2.refresh_interval, &sd.http_client))
+        Self::new(provider, ec2.port, ec2.refresh_interval, &sd.http_client)
     }
 
     fn from_openstack(sd: &OpenStackSd) -> ProviderDiscovery {
@@ -316,7 +367,7 @@ impl ProviderDiscovery {
         discovery
     }
 
-    fn new(
+    pub(super) fn new(
         provider: DiscoveryProvider,
         port: i64,
         refresh_interval: DurationMs,
@@ -324,8 +375,20 @@ impl ProviderDiscovery {
     ) -> ProviderDiscovery {
         let mut http_client = HttpClientConfig::from_raw(client);
         // These providers send credentials in bodies or headers that a redirect would take to another host.
-        http_client.follow_redirects &=
-            !["ecs", "lightsail", "openstack", "ovhcloud", "scaleway"].contains(&provider.name());
+        http_client.follow_redirects &= !matches!(
+            provider.name(),
+            "ecs"
+                | "elasticache"
+                | "lightsail"
+                | "msk"
+                | "oci"
+                | "openstack"
+                | "ovhcloud"
+                | "rds"
+                | "scaleway"
+                | "stackit"
+                | "uyuni"
+        );
         ProviderDiscovery { provider, port, refresh_interval, http_client }
     }
 }

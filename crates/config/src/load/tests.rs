@@ -78,23 +78,21 @@ fn a_job_takes_what_it_does_not_say_from_global() {
 }
 
 #[test]
-fn a_job_keeps_the_mechanisms_that_are_built_and_names_the_others() {
+fn a_job_keeps_its_mechanisms() {
     let config = loaded(
         "remote_write: [{url: http://a}]\nscrape_configs:\n- job_name: a\n  static_configs: [{targets: [x]}]\n  \
          kuma_sd_configs: [{server: 'http://e'}]\n  file_sd_configs: [{files: [t/*.json]}]\n- job_name: b\n  \
          kuma_sd_configs: [{server: 'http://e'}]\n",
     );
-    let [ServiceDiscovery::File(file), ServiceDiscovery::Static(groups)] =
+    let [ServiceDiscovery::File(file), ServiceDiscovery::Provider(_), ServiceDiscovery::Static(groups)] =
         &config.scrape_configs[0].service_discoveries[..]
     else {
         panic!("{:?}", config.scrape_configs[0].service_discoveries)
     };
     assert_eq!(file.files, ["/etc/p/t/*.json"]);
     assert_eq!(groups[0].targets, ["x"]);
-    assert!(config.scrape_configs[1].service_discoveries.is_empty());
-    let named: Vec<(&str, Vec<&str>)> =
-        config.unsupported.iter().map(|u| (u.block.as_str(), u.jobs.iter().map(String::as_str).collect())).collect();
-    assert_eq!(named, [("kuma_sd_configs", vec!["a", "b"]), ("remote_write", vec![])]);
+    assert_eq!(config.scrape_configs[1].service_discoveries[0].name(), "kuma");
+    assert_eq!(config.unsupported, ["remote_write"]);
 }
 
 #[test]
@@ -105,8 +103,7 @@ fn blocks_that_say_what_holds_anyway_are_not_named() {
     let config = loaded(
         "runtime: {gogc: 50}\notlp: {promote_scope_metadata: true}\nstorage: {tsdb: {chunk_encoding: {floats: xor2}}}",
     );
-    let named: Vec<&str> = config.unsupported.iter().map(|u| u.block.as_str()).collect();
-    assert_eq!(named, ["runtime", "storage.tsdb.chunk_encoding"]);
+    assert_eq!(config.unsupported, ["runtime", "storage.tsdb.chunk_encoding"]);
 }
 
 #[test]

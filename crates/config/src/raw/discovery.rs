@@ -1,7 +1,4 @@
 //! All discovery mechanisms of Prometheus 3.14: `static_configs` and every `*_sd_configs`.
-//!
-//! Narthex supports only [`BUILT`]. The others are decoded, checked and printed too, so that it accepts and rejects the
-//! same files as Prometheus.
 
 pub(crate) mod aws;
 pub(crate) mod cloud;
@@ -13,7 +10,6 @@ pub(crate) mod services;
 use model::DurationMs;
 
 use super::http_client::RawHttpClient;
-use crate::discovery::ProviderDiscovery;
 use crate::error::NO_HOSTNAME;
 use crate::go;
 use crate::target_groups::TargetGroup;
@@ -60,15 +56,6 @@ macro_rules! discoveries {
                 })*
                 Ok(())
             }
-
-            /// The keys of mechanisms with entries.
-            fn used(&self) -> Vec<&'static str> {
-                let mut keys = Vec::new();
-                $(if !self.$field.is_empty() {
-                    keys.push($key);
-                })*
-                keys
-            }
         }
     };
 }
@@ -111,42 +98,6 @@ discoveries! {
     triton_sd_configs: hosting::TritonSd = "triton_sd_configs";
     uyuni_sd_configs: services::UyuniSd = "uyuni_sd_configs";
     vultr_sd_configs: hosting::VultrSd = "vultr_sd_configs";
-}
-
-/// The mechanisms that Narthex supports.
-pub(crate) const BUILT: [&str; 24] = [
-    "aws_sd_configs",
-    "azure_sd_configs",
-    "consul_sd_configs",
-    "digitalocean_sd_configs",
-    "dns_sd_configs",
-    "docker_sd_configs",
-    "dockerswarm_sd_configs",
-    "ec2_sd_configs",
-    "ecs_sd_configs",
-    "eureka_sd_configs",
-    "file_sd_configs",
-    "gce_sd_configs",
-    "hetzner_sd_configs",
-    "http_sd_configs",
-    "kubernetes_sd_configs",
-    "lightsail_sd_configs",
-    "linode_sd_configs",
-    "nomad_sd_configs",
-    "openstack_sd_configs",
-    "ovhcloud_sd_configs",
-    "puppetdb_sd_configs",
-    "scaleway_sd_configs",
-    "static_configs",
-    "vultr_sd_configs",
-];
-
-impl RawDiscoveries {
-    /// The keys of entries that do nothing.
-    pub(crate) fn unsupported(&self) -> impl Iterator<Item = &'static str> {
-        let has_other_role = self.aws_sd_configs.iter().flatten().any(|sd| ProviderDiscovery::from_aws(sd).is_none());
-        self.used().into_iter().filter(move |key| !BUILT.contains(key) || *key == "aws_sd_configs" && has_other_role)
-    }
 }
 
 record! {

@@ -165,11 +165,6 @@ impl RawRemoteWrite {
         Ok(())
     }
 
-    /// The block of a way to authenticate that Narthex does not support.
-    pub(crate) fn unsupported_authentication(&self) -> Option<&'static str> {
-        self.azuread.as_ref().filter(|azure| azure.supported().is_none()).map(|_| "azuread.certificate")
-    }
-
     /// Validates relabelling rules, which depend on the rules for label names.
     pub(crate) fn validate(&self, scheme: NameValidation) -> Result<(), RecordRejection> {
         self.write_relabel_configs.iter().flatten().try_for_each(|rule| rule.validate(scheme).map(|_| ()))
@@ -222,11 +217,6 @@ impl RawQueue {
 }
 
 impl RawSigV4 {
-    /// The key that is set and has no effect.
-    pub(crate) fn unsupported(&self) -> Option<&'static str> {
-        self.use_fips_sts_endpoint.then_some("sigv4.use_fips_sts_endpoint")
-    }
-
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.access_key.is_empty() != self.secret_key.is_empty() {
             return reject(

@@ -329,11 +329,6 @@ impl RawTenant {
     }
 
     fn alertmanagers(&self, at: TextPosition, dir: &str) -> Result<Vec<AlertmanagerConfig>, TextError> {
-        for entry in self.alertmanagers.iter().flatten() {
-            if let Some(mechanism) = entry.discoveries.unsupported().next() {
-                return reject(&[entry.at], format!("{mechanism} is not supported yet"));
-            }
-        }
         let mut raw = RawAlerting { alertmanagers: self.alertmanagers.clone(), at, ..RawAlerting::default() };
         raw.set_directory(dir);
         let checked =

@@ -78,7 +78,6 @@ fn mistakes_are_rejected_with_their_line() {
         ("tenants:\n  a: {scrape_jobs: [~]}", 2, "an empty entry"),
         ("tenants:\n  a: {rule_files: ['[']}", 2, "not a valid pattern"),
         ("tenants:\n  a: {alertmanagers: [~]}", 2, "empty or null section"),
-        ("tenants:\n  a: {alertmanagers: [{kuma_sd_configs: [{server: 'http://a'}]}]}", 2, "not supported"),
         ("defaults:\n  ha_pairs: {failover_timeout: 1s}", 2, "from 2s to 5m"),
         ("defaults:\n  metric_relabel_configs:\n  - {action: drop}\n  - {action: dorp}", 4, "unknown relabel action"),
         ("defaults:\n  metric_relabel_configs:\n  - action: drop\n    regex: (", 4, "missing closing )"),

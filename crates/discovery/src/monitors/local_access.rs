@@ -32,8 +32,12 @@ fn find(parent: &str, value: &Value, process: &AmbientAccess) -> Option<String> 
         return Some("openstackSDConfigs without identityEndpoint, which uses the login of Narthex".to_owned());
     }
     let has_own_account = has("access_key") && has("secret_key") && has("region") && !has("profile");
-    if matches!(parent, "aws_sd_configs" | "ecs_sd_configs" | "lightsail_sd_configs") && !has_own_account {
+    let mechanism = parent.strip_suffix("_sd_configs").unwrap_or_default();
+    if matches!(mechanism, "aws" | "ecs" | "elasticache" | "lightsail" | "msk" | "rds") && !has_own_account {
         return Some(format!("{parent} with a profile or without keys and region, which uses those of Narthex"));
+    }
+    if matches!(mechanism, "oci" | "stackit") {
+        return Some(format!("{parent}, which can use keys of Narthex"));
     }
     if parent == "consul_sd_configs" && process.has_consul_token && !has("token") {
         return Some("consulSDConfigs without tokenRef, which sends the Consul token of Narthex".to_owned());
@@ -80,6 +84,9 @@ mod tests {
             (json!({"openstack_sd_configs": [{"identity_endpoint": "e"}]}), "none"),
             (json!({"lightsail_sd_configs": [{"access_key": "a", "secret_key": "", "region": "r"}]}), "lightsail_sd"),
             (json!({"lightsail_sd_configs": [{"access_key": "a", "secret_key": "s", "region": "r"}]}), "none"),
+            (json!({"rds_sd_configs": [{"endpoint": "e"}]}), "rds_sd"),
+            (json!({"oci_sd_configs": [{"auth": "instance_principal"}]}), "oci_sd"),
+            (json!({"stackit_sd_configs": [{"private_key_path": "/a"}]}), "stackit_sd"),
             (json!({"scaleway_sd_configs": [{"secret_key_file": "/a"}]}), "the local file"),
             (json!({"ec2_sd_configs": [{"endpoint": "e"}]}), "ec2SDConfigs with endpoint"),
             (json!({"azure_sd_configs": [{"authentication_method": "SDK", "proxy_url": "p"}]}), "azureSDConfigs with"),

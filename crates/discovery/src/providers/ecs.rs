@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use config::discovery::Ecs;
+use config::discovery::AwsClusters;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 
-use super::aws::{Aws, AwsService};
+use super::aws::{Aws, AwsService, concurrency};
 use super::fields::{Index, Meta, find, text};
 use super::refresh::Result;
 use crate::ec2::response::{Instance, Instances, Interfaces};
@@ -18,12 +18,8 @@ const ECS: AwsService = AwsService {
     response_token: "nextToken",
 };
 
-/// Maximum number of concurrent requests, even if `request_concurrency` is higher.
-const REQUESTS_MAX: usize = 100;
-
-pub(super) async fn tasks(aws: &Aws<'_>, config: &Ecs) -> Result {
-    let concurrency = usize::try_from(config.request_concurrency).unwrap_or(REQUESTS_MAX).clamp(1, REQUESTS_MAX);
-    let api = Api { aws, concurrency };
+pub(super) async fn tasks(aws: &Aws<'_>, config: &AwsClusters) -> Result {
+    let api = Api { aws, concurrency: concurrency(config) };
     let mut names = config.clusters.clone();
     if names.is_empty() {
         names = distinct(&aws.list(&ECS, "ListClusters", json!({"maxResults": 100}), "clusterArns").await?, text);

@@ -29,6 +29,18 @@ impl Meta {
         self.labels.insert(name.into(), value.into());
     }
 
+    pub(super) fn with_address(mut self, address: String) -> Meta {
+        self.set_exactly("__address__", address);
+        self
+    }
+
+    /// Sets a label for each field of an object.
+    pub(super) fn set_entries(&mut self, prefix: &str, object: &Value) {
+        for (name, value) in entries(object) {
+            self.set(&format!("{prefix}_{name}"), text(value));
+        }
+    }
+
     /// `fields` are names of labels and JSON pointers.
     pub(super) fn copy(&mut self, from: &Value, fields: &[(&str, &str)]) {
         for (name, pointer) in fields {

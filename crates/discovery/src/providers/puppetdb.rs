@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 
 use super::fields::{Meta, entries, text};
 use super::refresh::{Refresh, Result, post};
+use crate::query::with_path;
 
 /// Parameters below a longer name get no labels. Protects memory, because each label repeats that name.
 const PREFIX_BYTES_MAX: usize = 256;
 
 pub(super) async fn resources(refresh: &Refresh<'_>, config: &PuppetDb) -> Result {
-    let (base, query) = config.url.split_at(config.url.find('?').unwrap_or(config.url.len()));
-    let url = format!("{}/pdb/query/v4{query}", base.trim_end_matches('/'));
+    let url = with_path(&config.url, "pdb/query/v4");
     for resource in &refresh.array(&post(&url, &json!({"query": config.query}))?).await? {
         let mut meta = Meta::new("puppetdb");
         meta.set("query", &config.query);

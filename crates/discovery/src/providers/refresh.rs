@@ -2,6 +2,8 @@
 
 use std::collections::HashSet;
 
+use futures::StreamExt;
+use futures::future::BoxFuture;
 use httpclient::{FetchError, HeaderMap, HeaderValue};
 use limits::{Budget, Reservation};
 use model::Labels;
@@ -9,6 +11,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::fields::{Meta, find, integer, scalar, text};
+use super::xml;
 use crate::group::OriginTargets;
 use crate::label_names::host_and_port;
 use crate::listing::TargetListing;
@@ -27,6 +30,10 @@ pub(super) enum RefreshError {
     Aws(#[from] cloud_login::aws::Error),
     #[error("invalid XML from EC2: {0}")]
     Xml(#[from] quick_xml::DeError),
+    #[error("read {file}: {error}")]
+    Read { file: String, error: std::io::Error },
+    #[error("{name}: {error}")]
+    Key { name: String, error: cloud_login::keys::KeyError },
     #[error("{0}")]
     Setting(String),
 }
@@ -40,6 +47,9 @@ impl RefreshError {
         Some(status.as_u16())
     }
 }
+
+/// The name of an origin, and the requests that find its targets.
+pub(super) type OriginRequests<'a> = (String, BoxFuture<'a, Result<Vec<Meta>>>);
 
 /// How an API names the next page.
 #[derive(Clone, Copy)]
@@ -88,8 +98,11 @@ impl<'a> Refresh<'a> {
         host_and_port(host, self.port)
     }
 
-    pub(super) fn add(&self, mut meta: Meta, address: String) -> Result {
-        meta.set_exactly("__address__", address);
+    pub(super) fn add(&self, meta: Meta, address: String) -> Result {
+        self.add_target(&meta.with_address(address))
+    }
+
+    fn add_target(&self, meta: &Meta) -> Result {
         let labels = meta.build();
         self.reservation.lock().grow(labels.as_packed().len())?;
         self.targets.lock().push(labels);
@@ -99,16 +112,43 @@ impl<'a> Refresh<'a> {
     /// Gives an origin the targets that were added since the last call. If its requests have failed, it keeps its last ones.
     pub(super) fn finish_origin(&self, origin: String, result: Result) -> Result {
         let targets = std::mem::take(&mut *self.targets.lock());
+        if self.tolerate(&origin, result)?.is_some() {
+            self.listing.lock().found.push(OriginTargets { origin, targets });
+        }
+        Ok(())
+    }
+
+    /// `None` if a request has failed. Then `origin` and those below it keep their targets.
+    pub(super) fn tolerate<T>(&self, origin: &str, result: Result<T>) -> Result<Option<T>> {
         let result = match result {
             Err(RefreshError::Request(error)) => Err(error),
             Err(error) => return Err(error),
-            Ok(()) => Ok(()),
+            Ok(value) => Ok(value),
         };
-        let mut listing = self.listing.lock();
-        if listing.tolerate(&origin, result)?.is_some() {
-            listing.found.push(OriginTargets { origin, targets });
+        Ok(self.listing.lock().tolerate(origin, result)?)
+    }
+
+    /// Finishes each origin, with requests for up to `concurrency` of them at a time.
+    pub(super) async fn add_origins(&self, origins: Vec<OriginRequests<'_>>, concurrency: usize) -> Result {
+        let (names, requests): (Vec<_>, Vec<_>) = origins.into_iter().unzip();
+        let mut results =
+            futures::stream::iter(names).zip(futures::stream::iter(requests).buffered(concurrency)).boxed();
+        while let Some((origin, result)) = results.next().await {
+            let result = result.and_then(|targets| targets.iter().try_for_each(|target| self.add_target(target)));
+            self.finish_origin(origin, result)?;
         }
         Ok(())
+    }
+
+    pub(super) async fn xml(&self, request: &RestRequest<'_>) -> Result<Value> {
+        let body = self.client.send(request).await?.body;
+        self.reservation.lock().grow(xml::tree_bytes(&body))?;
+        Ok(xml::parse(&body).map_err(|error| request.error(error))?)
+    }
+
+    /// The items of the list in the field `key` of a response.
+    pub(super) async fn items(&self, request: &RestRequest<'_>, key: &str) -> Result<Vec<Value>> {
+        Ok(take_items(&mut self.json(request).await?, key).map_err(|error| request.error(error))?)
     }
 
     pub(super) async fn json(&self, request: &RestRequest<'_>) -> Result<Value> {

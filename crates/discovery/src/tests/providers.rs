@@ -8,22 +8,38 @@ use super::rest::{Mock, often};
 use super::servers::Http;
 use super::{check_case, start, targets, wait_for};
 
-const CASES: [&str; 16] = [
+const CASES: [&str; 32] = [
     "digitalocean-databases",
     "digitalocean-droplets",
     "ecs",
+    "elasticache",
+    "elasticache-clusters",
     "hetzner-hcloud",
     "hetzner-robot",
+    "ionos",
+    "kuma",
     "lightsail",
     "linode",
+    "marathon",
+    "msk",
+    "msk-clusters",
+    "oci",
+    "oci-instance",
     "openstack-hypervisor",
     "openstack-instance",
     "openstack-loadbalancer",
+    "outscale",
     "ovhcloud-dedicated",
     "ovhcloud-vps",
     "puppetdb",
+    "rds",
+    "rds-clusters",
     "scaleway-baremetal",
     "scaleway-instance",
+    "stackit",
+    "triton-cn",
+    "triton-container",
+    "uyuni",
     "vultr",
 ];
 
@@ -60,7 +76,7 @@ async fn an_error_on_a_later_page_keeps_the_targets() {
 async fn a_redirect_takes_no_credentials_to_another_server() {
     let other = Http::start(Vec::new()).await;
     let redirect = json!({"status": 307, "headers": {"Location": format!("http://{}/", other.address)}});
-    for name in ["lightsail", "openstack-instance", "ovhcloud-vps", "scaleway-instance"] {
+    for name in ["lightsail", "msk", "openstack-instance", "ovhcloud-vps", "scaleway-instance", "uyuni"] {
         let mock = Mock::start(name, &[]).await;
         mock.server.prefer(mock.changed("", redirect.clone()));
         let _discovery = mock.discover(json!({}));
@@ -83,7 +99,7 @@ async fn openstack_uses_the_login_of_the_environment_and_renews_an_expired_token
 
 #[tokio::test]
 async fn aws_has_the_roles_of_its_services_and_waits_while_it_is_throttled() {
-    for role in ["ecs", "lightsail"] {
+    for role in ["ecs", "elasticache", "lightsail", "msk", "rds"] {
         let mut mock = Mock::start(role, &[]).await;
         mock.case["sd_config"]["role"] = json!(role);
         let throttled = json!({"status": 400, "body": {"__type": "ThrottlingException"}, "once": true});
@@ -97,6 +113,8 @@ async fn aws_has_the_roles_of_its_services_and_waits_while_it_is_throttled() {
 async fn a_circle_of_pages_fails_at_once() {
     for (name, body) in [
         ("vultr", json!({"instances": [], "meta": {"links": {"next": "bmV4dA=="}}})),
+        ("outscale", json!({"Vms": [], "NextPageToken": "Mg=="})),
+        ("msk", json!({"clusterInfoList": [], "nextToken": "a/b="})),
         ("lightsail", json!({"instances": [], "nextPageToken": "2"})),
     ] {
         let mock = Mock::start(name, &[]).await;

@@ -27,6 +27,7 @@ impl Mock {
             "AZURE_AUTHORITY_HOST" | "AZURE_RESOURCE_MANAGER_ENDPOINT" => Some(format!("http://{address}/")),
             "CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE" => Some(format!("http://{address}/compute/v1/")),
             "GCE_METADATA_HOST" => Some(address.clone()),
+            "OCI_METADATA_BASE_URL" => Some(format!("http://{address}/opc/v2")),
             "IDENTITY_ENDPOINT" => Some(format!("http://{address}/identity")),
             _ => variables.iter().find(|(of, _)| *of == name).map(|(_, value)| (*value).to_owned()),
         });

@@ -87,17 +87,20 @@ fn parts(target: &str) -> (String, Vec<String>) {
     (unescaped(path), query)
 }
 
-/// As a proxy, the server terminates the tunnel with a self-signed certificate, and serves the requests.
+/// As a proxy, the server terminates the tunnel with a self-signed certificate, and serves the requests. It also
+/// accepts TLS without a tunnel.
 async fn serve_or_tunnel(mut stream: TcpStream, exchanges: Arc<Mutex<Vec<Value>>>, heads: Arc<Mutex<Vec<String>>>) {
     let mut first = [0];
-    if stream.peek(&mut first).await.is_err() || first != *b"C" {
+    if stream.peek(&mut first).await.is_err() || !matches!(&first, b"C" | b"\x16") {
         return serve(stream, exchanges, heads).await;
     }
-    let mut connect = Vec::new();
-    while !connect.ends_with(b"\r\n\r\n") {
-        connect.push(stream.read_u8().await.unwrap());
+    if first == *b"C" {
+        let mut connect = Vec::new();
+        while !connect.ends_with(b"\r\n\r\n") {
+            connect.push(stream.read_u8().await.unwrap());
+        }
+        stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
     }
-    stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
     let own = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
     let key = rustls::pki_types::PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
     let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
@@ -150,6 +153,9 @@ async fn serve(
         let headers = exchange["headers"].as_object().into_iter().flatten();
         let headers: String = headers.map(|(name, value)| format!("{name}: {}\r\n", value.as_str().unwrap())).collect();
         let body = exchange["body"].as_str().map_or_else(|| exchange["body"].to_string(), str::to_owned);
+        let body = exchange["body_file"]
+            .as_str()
+            .map_or(body, |name| std::fs::read_to_string(super::keys().join(name)).unwrap());
         let host = lower_head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap_or_default();
         let body = body.replace("{address}", host);
         let status = &exchange["status"];

@@ -30,7 +30,7 @@ pub(super) fn features(flags: &FlagValues, active_config: &ActiveConfig) -> BTre
         ("prometheus", "auto_reload_config", active_config.reloads_on_change()),
         ("rules", "concurrent_rule_eval", enables(CONCURRENT_RULES)),
     ];
-    let mechanisms = config::discovery::mechanisms().map(|(name, works)| ("service_discovery_providers", name, works));
+    let mechanisms = config::discovery::mechanisms().map(|name| ("service_discovery_providers", name, true));
     let functions = template::function_names().map(|name| ("templating_functions", name, true));
     let mut all: BTreeMap<String, BTreeMap<String, bool>> = BTreeMap::new();
     for (area, name, on) in

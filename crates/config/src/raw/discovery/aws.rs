@@ -166,7 +166,7 @@ record! {
 }
 
 impl RdsSd {
-    fn defaults() -> RdsSd {
+    pub(crate) fn defaults() -> RdsSd {
         RdsSd {
             port: 80,
             refresh_interval: REFRESH,

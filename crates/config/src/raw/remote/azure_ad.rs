@@ -1,6 +1,6 @@
 //! `azuread` of `remote_write`.
 
-use crate::cloud_login::{AZURE_TOKEN_FILE, AzureAd, AzureCloud, AzureIdentity};
+use crate::cloud_login::{AZURE_TOKEN_FILE, AzureAd, AzureCertificate, AzureCloud, AzureIdentity};
 use crate::scrape_config::given;
 use crate::secret::Secret;
 use crate::yaml::{RecordRejection, record, reject, reject_at};
@@ -57,8 +57,8 @@ record! {
 }
 
 impl RawAzureAd {
-    /// `None` for a login by certificate.
-    pub(crate) fn supported(&self) -> Option<AzureAd> {
+    /// `None` without a method, which validation rejects.
+    pub(crate) fn login(&self) -> Option<AzureAd> {
         let managed = self.managed_identity.as_ref().map(|m| AzureIdentity::Managed { client_id: given(&m.client_id) });
         let workload = self.workload_identity.as_ref().map(|method| AzureIdentity::Workload {
             client_id: method.client_id.clone(),
@@ -71,12 +71,23 @@ impl RawAzureAd {
             secret: method.client_secret.clone(),
         });
         let sdk = self.sdk.as_ref().map(|method| AzureIdentity::Environment { tenant_id: given(&method.tenant_id) });
+        let certificate = self.certificate.as_ref().map(|method| {
+            AzureIdentity::Certificate(Box::new(AzureCertificate {
+                client_id: method.client_id.clone(),
+                tenant_id: method.tenant_id.clone(),
+                file: method.certificate_path.clone(),
+                key_file: given(&method.certificate_key_path),
+                password: method.certificate_password.clone(),
+                sends_chain: method.send_certificate_chain,
+            }))
+        });
         let cloud = match self.cloud.as_str() {
             "AzureChina" => AzureCloud::China,
             "AzureGovernment" => AzureCloud::Government,
             _ => AzureCloud::Public,
         };
-        Some(AzureAd { identity: managed.or(workload).or(application).or(sdk)?, cloud, scope: given(&self.scope) })
+        let identity = managed.or(workload).or(application).or(sdk).or(certificate)?;
+        Some(AzureAd { identity, cloud, scope: given(&self.scope) })
     }
 
     fn check(&mut self) -> Result<(), RecordRejection> {

@@ -1,0 +1,166 @@
+//! `serverset_sd_configs` and `nerve_sd_configs`: members in trees of ZooKeeper become targets.
+//!
+//! Each znode has a watch, and is read again when that fires. A session is never resumed, because discovery owns no
+//! znodes: after any failure, a new session reads the whole trees, and only then replaces the targets.
+
+pub(crate) mod connection;
+mod members;
+pub(crate) mod wire;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use config::discovery::{MemberFormat, ZooKeeperDiscovery};
+use limits::{Budget, Reservation};
+use model::Labels;
+use rand::seq::SliceRandom;
+
+use crate::group::OriginTargets;
+use crate::listing::TargetListing;
+use crate::poll::{Poller, RefreshFailure};
+use connection::Connection;
+use wire::{Fields, ZooKeeperError};
+
+/// Coalesces changes.
+pub(crate) const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// Without changes, a refresh ends after this time. It retries znodes that it may not read, and targets that wait for memory.
+const REFRESH_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// The delay after all servers have failed.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// Estimated memory of a znode, without its path and labels.
+const ZNODE_BYTES: usize = 128;
+
+pub(crate) async fn run(config: ZooKeeperDiscovery, budget: Budget, poller: Poller) {
+    let mut watcher = Watcher { config, budget, session: None };
+    poller.run(async move || watcher.refresh().await).await;
+}
+
+struct Watcher {
+    config: ZooKeeperDiscovery,
+    budget: Budget,
+    session: Option<Session>,
+}
+
+impl Watcher {
+    async fn refresh(&mut self) -> Result<TargetListing, RefreshFailure> {
+        if let Some(mut session) = self.session.take() {
+            match session.follow().await {
+                Ok(()) => return Ok(self.session.insert(session).listing()),
+                Err(error) => tracing::warn!(%error, "ZooKeeper session lost, starting a new one"),
+            }
+        }
+        let mut servers = self.config.servers.clone();
+        servers.shuffle(&mut rand::rng());
+        let mut errors = BTreeSet::new();
+        for server in servers {
+            match Session::start(&server, &self.config, &self.budget).await {
+                Ok(session) => return Ok(self.session.insert(session).listing()),
+                Err(error) => errors.insert(format!("{server}: {error}")),
+            };
+        }
+        Err(RefreshFailure { message: Vec::from_iter(errors).join("; "), retry_after: Some(RECONNECT_DELAY) })
+    }
+}
+
+struct Session {
+    connection: Connection,
+    format: MemberFormat,
+    roots: BTreeSet<String>,
+    /// The znodes with a watch, and the targets of those that are members.
+    znodes: BTreeMap<String, Option<Labels>>,
+    /// The znodes that an ACL hides. They cannot have a watch.
+    forbidden: BTreeSet<String>,
+    reservation: Reservation,
+}
+
+impl Session {
+    async fn start(server: &str, config: &ZooKeeperDiscovery, budget: &Budget) -> Result<Session, ZooKeeperError> {
+        let roots = BTreeSet::from_iter(config.paths.iter().map(|path| format!("/{}", path.trim_matches('/'))));
+        let mut session = Session {
+            connection: Connection::open(server, config.timeout.to_std()).await?,
+            format: config.format,
+            roots: roots.clone(),
+            znodes: BTreeMap::new(),
+            forbidden: BTreeSet::new(),
+            reservation: budget.reservation(),
+        };
+        session.read_all(roots).await?;
+        Ok(session)
+    }
+
+    /// Waits for changes, and reads them.
+    async fn follow(&mut self) -> Result<(), ZooKeeperError> {
+        let mut changed = self.connection.changes(REFRESH_INTERVAL_MAX).await?;
+        changed.append(&mut self.forbidden);
+        self.read_all(changed).await
+    }
+
+    /// Reads znodes and their new descendants.
+    async fn read_all(&mut self, mut pending: BTreeSet<String>) -> Result<(), ZooKeeperError> {
+        while let Some(path) = pending.pop_first() {
+            match self.read(&path).await {
+                Ok(children) => {
+                    let children = children.iter().map(|child| format!("{}/{child}", path.trim_end_matches('/')));
+                    pending.extend(children.filter(|child| !self.znodes.contains_key(child)));
+                }
+                Err(ZooKeeperError::NoAuth) => drop(self.forbidden.insert(path)),
+                // The watches of its descendants have fired too.
+                Err(ZooKeeperError::NoNode) => {
+                    self.remove(&path);
+                    if self.roots.contains(&path) && self.connection.watch_existence(&path).await? {
+                        pending.insert(path);
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the names of the children.
+    async fn read(&mut self, path: &str) -> Result<Vec<String>, ZooKeeperError> {
+        let znode = self.connection.watch_data(path).await?;
+        let target = members::target(self.format, path, &znode.data);
+        self.remove(path);
+        self.reservation.grow(znode_bytes(path, target.as_ref()))?;
+        self.znodes.insert(path.to_owned(), target);
+        if znode.is_ephemeral { Ok(Vec::new()) } else { self.connection.watch_children(path).await }
+    }
+
+    fn remove(&mut self, path: &str) {
+        if let Some(target) = self.znodes.remove(path) {
+            self.reservation.shrink(znode_bytes(path, target.as_ref()));
+        }
+    }
+
+    fn listing(&self) -> TargetListing {
+        let mut listing = TargetListing::default();
+        for (path, target) in &self.znodes {
+            listing
+                .found
+                .extend(target.clone().map(|target| OriginTargets { origin: path.clone(), targets: vec![target] }));
+        }
+        for path in &self.forbidden {
+            listing.report(format_args!("{path}: {}", ZooKeeperError::NoAuth));
+            listing.keep(path.clone());
+        }
+        for root in self.roots.iter().filter(|root| !self.znodes.contains_key(*root) && !self.forbidden.contains(*root))
+        {
+            listing.report(format_args!("{root}: {}", ZooKeeperError::NoNode));
+        }
+        listing
+    }
+}
+
+fn znode_bytes(path: &str, target: Option<&Labels>) -> usize {
+    ZNODE_BYTES + path.len() + target.map_or(0, |labels| labels.as_packed().len())
+}
+
+/// Reads bytes as each reply and as each kind of member, for fuzzing.
+pub(crate) fn targets_in(bytes: &[u8]) -> Vec<Labels> {
+    drop((Fields(bytes).session_timeout(), Fields(bytes).reply(), Fields(bytes).znode(), Fields(bytes).children()));
+    [MemberFormat::Nerve, MemberFormat::Serverset]
+        .into_iter()
+        .filter_map(|format| members::target(format, "/a", bytes))
+        .collect()
+}
