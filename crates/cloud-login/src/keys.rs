@@ -22,7 +22,7 @@ const ASSERTION_SECONDS: i64 = 600;
 pub enum KeyError {
     #[error("neither valid PEM nor valid PKCS #12")]
     Format,
-    #[error("cannot decrypt: the password is wrong or missing")]
+    #[error("cannot decrypt: the password is incorrect or missing")]
     Password,
     #[error("the encryption is not supported: use AES in CBC mode, with PBKDF2 and at most a million iterations")]
     Encryption,

@@ -420,7 +420,7 @@ impl CheckConfig {
                     SupportedParts { rules: true, retention: true, retention_by_disk: true },
                 )
                 .into_iter()
-                .filter(|block| block.block != "remote_write")
+                .filter(|block| *block != "remote_write")
                 .collect()
             },
             first_variable: &|file| active_config::ConfigSource::new(file.as_ref()).unexpanded_variable(),

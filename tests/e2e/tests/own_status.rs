@@ -28,7 +28,7 @@ fn features_and_own_metrics_follow_flags_and_samples() -> Result<()> {
         ("rules", "keep_firing_for", true),
         ("service_discovery_providers", "gce", true),
         ("service_discovery_providers", "hetzner", true),
-        ("service_discovery_providers", "ionos", false),
+        ("service_discovery_providers", "ionos", true),
         ("service_discovery_providers", "static", true),
         ("templating_functions", "humanize", true),
     ] {

@@ -28,8 +28,10 @@ const SERVERLESS_ELEMENTS: &str = "
     ARN CreateTime DailySnapshotTime Description Endpoint/Address Endpoint/Port Engine FullEngineVersion KmsKeyId
     MajorEngineVersion SnapshotRetentionLimit Status UserGroupId";
 
+/// Prometheus has no underscore before the last word of these names.
 const LIMIT_ELEMENTS: &str = "
-    DataStorage/Maximum DataStorage/Minimum DataStorage/Unit ECPUPerSecond/Maximum ECPUPerSecond/Minimum";
+    data_storagemaximum=DataStorage/Maximum data_storageminimum=DataStorage/Minimum data_storageunit=DataStorage/Unit
+    ecpu_per_secondmaximum=ECPUPerSecond/Maximum ecpu_per_secondminimum=ECPUPerSecond/Minimum";
 
 const CLUSTER_ELEMENTS: &str = "
     auth_token_last_modified=AuthTokenLastModifiedDate

@@ -214,7 +214,8 @@ async fn unused_fields_of_ecs_do_not_fill_the_budget() {
 
 #[tokio::test]
 async fn the_secrets_of_providers_are_not_printed() {
-    for name in CASES {
+    let without_secret = ["oci-instance", "triton-cn", "triton-container"];
+    for name in CASES.into_iter().filter(|name| !without_secret.contains(name)) {
         let mock = Mock::start(name, &[]).await;
         let key = format!("{}_sd_configs", name.split('-').next().unwrap());
         let text = json!({"scrape_configs": [{"job_name": "j", key: [mock.case["sd_config"]]}]}).to_string();

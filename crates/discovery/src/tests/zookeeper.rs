@@ -34,7 +34,7 @@ fn start_server(folder: &Path, port: u16) -> Option<Child> {
     let class_path = std::env::join_paths(jars.map(|name| jar.with_file_name(format!("{name}.jar")))).unwrap();
     let settings = format!(
         "dataDir={}\nclientPortAddress=127.0.0.1\nclientPort={port}\nmaxSessionTimeout=600000\nmaxClientCnxns=0\n\
-         admin.enableServer=false\nforceSync=no\npreAllocSize=64\n",
+         admin.enableServer=false\nforceSync=no\ntickTime=500\npreAllocSize=64\n",
         folder.display()
     );
     std::fs::write(folder.join("zoo.cfg"), settings).unwrap();
@@ -138,7 +138,7 @@ async fn members_of_a_real_zookeeper_are_followed_also_after_a_lost_session() {
     has_the_targets_of_prometheus(&mut writer, &address).await;
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let config = json!({"servers": [listener.local_addr().unwrap().to_string()], "paths": ["/live"], "timeout": "4s"});
+    let config = json!({"servers": [listener.local_addr().unwrap().to_string()], "paths": ["/live"], "timeout": "2s"});
     let is_up = watch::Sender::new(true);
     let mut tasks = JoinSet::new();
     tasks.spawn(relay(listener, address.clone(), is_up.subscribe()));
@@ -146,7 +146,7 @@ async fn members_of_a_real_zookeeper_are_followed_also_after_a_lost_session() {
     follows_changes(&discovery, &mut writer, &address).await;
 
     is_up.send_replace(false);
-    wait_for_error(&discovery, "no response within 4s").await;
+    wait_for_error(&discovery, "no response within 2s").await;
     writer.delete("/live/a").await;
     writer.create("/live/d", &member("d")).await;
     wait_for_hosts(&discovery, &["b"]).await;

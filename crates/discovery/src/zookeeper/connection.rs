@@ -1,4 +1,7 @@
 //! A session with one ZooKeeper server. It sends one request at a time, and collects the watches that fire meanwhile.
+//!
+//! Discovery needs four requests. The crate `zookeeper-client` would add a second async runtime, and second versions of
+//! several dependencies.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
