@@ -12,7 +12,7 @@ use tool::check_config::{self, ConfigChecks, TargetChecks};
 use tool::check_metrics::{self, MetricChecks};
 use tool::check_rules::{self, RuleLint};
 use tool::test_rules::{self, TestOptions};
-use tool::{CommandOutcome, Console, check_discovery, check_tenants, check_web_config};
+use tool::{CommandOutcome, Console, check_tenants, check_web_config};
 
 const RULES: &str = r#"
 groups:
