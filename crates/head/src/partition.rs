@@ -358,12 +358,13 @@ impl Partition {
         Some(self.postings.select_among(added, conditions))
     }
 
-    /// Returns the part of `refs` that is visible now, without the newest samples from the batches `hidden`. `None` if
-    /// series got new numbers since `bounds`.
+    /// Returns the part of `refs` that is visible now, without the newest samples from the batches `hidden`, and
+    /// without the series that ended before `since`. `None` if series got new numbers since `bounds`.
     pub(crate) fn visible(
         &self,
         refs: &[SeriesRef],
         bounds: Bounds,
+        since: TimestampMs,
         hidden: &HiddenBatches,
     ) -> Option<impl DoubleEndedIterator<Item = SelectedSeries>> {
         if self.epoch != bounds.epoch {
@@ -373,7 +374,7 @@ impl Partition {
             let s = &self.series[*r as usize];
             SelectedSeries { id: self.ids[*r as usize], r: *r, visible: s.visible_without(hidden) }
         };
-        Some(refs.iter().map(selected))
+        Some(refs.iter().filter(move |r| self.get(**r).has_samples_from(since.0)).map(selected))
     }
 
     /// Finds a selected series, which may have moved. `None` if it was removed.

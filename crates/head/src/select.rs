@@ -23,6 +23,7 @@ use crate::partition::{Bounds, Partition, SelectedSeries};
 use crate::postings::{SeriesRef, ValueSet};
 use crate::series::{CHUNK_ALIGN_MS, MemSeries, Visible, encode_sorted};
 use crate::tenant::{Index, Tenant, UnlockedIndex};
+use crate::work;
 
 /// Maximum number of series per batch. A batch copies some hundred KiB of open chunks and holds a lock for less than
 /// a millisecond.
@@ -78,8 +79,10 @@ pub struct Selection {
     labels: WantedLabels,
     /// Number of series in the batches so far.
     returned: usize,
-    /// (partition, series), in the order of the selection.
+    /// (partition, series), in the order of the selection, except for the last `unsorted`.
     series: VecDeque<(u32, SelectedSeries)>,
+    /// Number of series that are only sorted by partition so far. A reader with a limit never needs most of them.
+    unsorted: usize,
     /// Maximum number of series in the next batch.
     batch_series: usize,
     /// Expected size of the next batch in bytes, from the last one.
@@ -94,10 +97,20 @@ impl Head {
     /// applied later. With a cut, it lacks the newest samples that came after the cut.
     pub fn select(self: &Arc<Head>, request: &SelectRequest, order: Order) -> Result<Selection, SelectError> {
         let tenant = self.tenant(&request.tenant);
-        let series = match &tenant {
+        let mut series = match &tenant {
             Some(tenant) => self.resolve(tenant, request, order)?,
-            None => VecDeque::new(),
+            None => Vec::new(),
         };
+        // Partitions are divided by the highest bits of ids, so each can be sorted by itself. Only a forged snapshot
+        // breaks this.
+        let is_in_place = |(p, s): &(u32, SelectedSeries)| s.id.partition(self.limits.partition_count).0 == *p;
+        let mut unsorted = 0;
+        match (order, &tenant) {
+            (Order::Id, _) if series.iter().all(is_in_place) => unsorted = series.len(),
+            (Order::Id, _) => sort_by_id(&mut series),
+            (Order::Labels, Some(tenant)) => series = sorted_by_labels(tenant, &series, request.range),
+            (Order::Labels, None) | (Order::Any, _) => {}
+        }
         let range = request.range;
         let samples = request.samples;
         Ok(Selection {
@@ -107,7 +120,8 @@ impl Head {
             samples,
             labels: request.labels.clone(),
             returned: 0,
-            series,
+            series: series.into(),
+            unsorted,
             batch_series: BATCH_SERIES_FIRST,
             batch_bytes: 0,
             skipped_chunks: None,
@@ -178,12 +192,13 @@ impl Head {
         storage::PartitionSet::new(self.limits.partition_count, held)
     }
 
+    /// The matching series, sorted by partition.
     fn resolve(
         &self,
         tenant: &Arc<Tenant>,
         request: &SelectRequest,
         order: Order,
-    ) -> Result<VecDeque<(u32, SelectedSeries)>, SelectError> {
+    ) -> Result<Vec<(u32, SelectedSeries)>, SelectError> {
         let in_shard = |p: &u32| {
             let count = request.shard.count;
             let partitions = self.limits.partition_count;
@@ -195,20 +210,10 @@ impl Head {
                 break found;
             }
         };
-        found.retain(|(_, s)| request.shard.contains(s.id));
-        match order {
-            Order::Id => {
-                found.chunk_by_mut(|a, b| a.0 == b.0).for_each(|part| part.sort_unstable_by_key(|(_, s)| s.id));
-                // Partitions are divided by the highest bits of ids, so series are sorted already. Only a forged
-                // snapshot breaks this.
-                if !found.is_sorted_by_key(|(_, s)| s.id) {
-                    found.sort_unstable_by_key(|(_, s)| s.id);
-                }
-            }
-            Order::Any => {}
-            Order::Labels => found = sorted_by_labels(tenant, &found, request.range),
+        if request.shard.count > 1 {
+            found.retain(|(_, s)| request.shard.contains(s.id));
         }
-        Ok(found.into())
+        Ok(found)
     }
 
     /// Returns `None` if series got new numbers meanwhile.
@@ -248,7 +253,7 @@ impl Head {
         // Visit the partitions backwards, as `Tenant::walk` does.
         while let Some((p, (bounds, refs))) = parts.pop() {
             let index = tenant.lock(*p);
-            let Some(visible) = index.visible(refs, bounds, &hidden) else { return Ok(None) };
+            let Some(visible) = index.visible(refs, bounds, request.range.mint, &hidden) else { return Ok(None) };
             found.extend(visible.rev().map(|s| (*p, s)));
         }
         drop(guard);
@@ -385,6 +390,11 @@ impl Head {
     }
 }
 
+fn sort_by_id(series: &mut [(u32, SelectedSeries)]) {
+    work::note(|work| work.sorted_series += series.len());
+    series.sort_unstable_by_key(|(_, s)| s.id);
+}
+
 /// Distinct label names or values. The set grows only while the process has free memory.
 struct Texts<'a> {
     found: HashSet<String>,
@@ -512,6 +522,7 @@ impl Selection {
         while !self.series.is_empty() {
             // The last batches are small again, so that no thread works alone for long at the end.
             let n = self.series.len().min(self.batch_series.min((self.series.len() / 4).max(BATCH_SERIES_FIRST)));
+            self.sort_first(n);
             let grows = self.batch_series < BATCH_SERIES;
             self.batch_series = (2 * self.batch_series).min(BATCH_SERIES);
             let mut gathered = BatchBuffer::default();
@@ -563,6 +574,17 @@ impl Selection {
             }
         }
         Ok(None)
+    }
+
+    /// Sorts further partitions, until the first `count` series are in order.
+    fn sort_first(&mut self, count: usize) {
+        let series = self.series.make_contiguous();
+        while series.len() - self.unsorted < count {
+            let sorted = series.len() - self.unsorted;
+            let partition = series[sorted..].chunk_by_mut(|a, b| a.0 == b.0).next().expect("some are unsorted");
+            sort_by_id(partition);
+            self.unsorted -= partition.len();
+        }
     }
 
     fn read_sealed(&mut self, mut gathered: BatchBuffer) -> Result<SeriesBatch, Error> {

@@ -6,6 +6,8 @@ pub(crate) struct Work {
     pub(crate) visits: usize,
     /// Number of values that a pattern was run on.
     pub(crate) pattern_runs: usize,
+    /// Number of series that were sorted by id.
+    pub(crate) sorted_series: usize,
     /// How often the index of a partition was locked.
     pub(crate) locks: usize,
     pub(crate) is_locked: bool,

@@ -189,8 +189,8 @@ impl Postings {
         work::note(|work| work.visits += candidates.count);
         let (source, mut result): (_, Vec<SeriesRef>) = match candidates.source {
             // A series has one value per label, so the lists are disjoint.
-            Some((at, lists)) => (Some(at), lists.concat()),
-            None => (None, (0..).take(candidates.count).collect()),
+            Some((at, lists)) if candidates.count < self.series_ends.len() => (Some(at), lists.concat()),
+            all => (all.map(|(at, _)| at), (0..).take(candidates.count).collect()),
         };
         result.sort_unstable();
         let mut buffer = LabelsWriter::default();

@@ -87,6 +87,52 @@ fn the_values_of_many_series_cost_what_the_values_cost() {
     assert_eq!(work.visits, 16 * 3 + 2);
 }
 
+fn request(matcher: Matcher, range: TimeRange) -> SelectRequest {
+    SelectRequest {
+        tenant: tenant(),
+        range,
+        matchers: vec![matcher],
+        shard: Shard::ALL,
+        samples: WantedSamples::All,
+        labels: WantedLabels::All,
+        series_max: usize::MAX,
+        deadline: None,
+        sources: None,
+        narrowed_by: Vec::new(),
+        cut: None,
+    }
+}
+
+#[test]
+fn a_reader_that_stops_early_sorts_only_the_first_partition() {
+    let head = &HEADS[0];
+    let request = request(matcher("job", MatchOp::Regex, ".+"), ALL_TIME);
+    let ((first, mut rest), work) = work::measure(|| {
+        let mut selection = head.select(&request, Order::Id).unwrap();
+        (selection.next_batch().unwrap().unwrap(), selection)
+    });
+    let id = |n| SeriesId::compute(&tenant(), &series(n), &mut Vec::new());
+    let expected = BTreeSet::from_iter((0..RELATED + 6000).map(id));
+    assert_eq!(work.sorted_series, expected.iter().filter(|id| id.partition(16).0 == 0).count());
+
+    let all = first.into_iter().chain(std::iter::from_fn(|| rest.next_batch().unwrap()).flatten());
+    assert_eq!(Vec::from_iter(all.map(|series| series.id)), Vec::from_iter(expected));
+}
+
+#[test]
+fn series_that_ended_before_the_range_are_neither_sorted_nor_listed() {
+    let head = head_with(3000);
+    let start = 2 * HOUR.0;
+    let all = [0, 1, 2, 3].map(series);
+    apply(&head, 2, &batch_of(&[(&all[0], start - 1, 1.0), (&all[1], start, 1.0), (&all[2], start + 1, 1.0)]));
+    // Only a late sample of this series is in the range.
+    apply(&head, 3, &batch_of(&[(&all[3], 2 * start, 1.0), (&all[3], start, 1.0)]));
+    let range = TimeRange::new(TimestampMs(start), TimestampMs(start + 2));
+    let (found, work) = work::measure(|| read(&head, vec![Matcher::equal("job", "kubelet")], range));
+    assert_eq!(BTreeSet::from_iter(found.into_keys()), BTreeSet::from_iter(all[1..].iter().map(Labels::to_string)));
+    assert_eq!(work.sorted_series, 3);
+}
+
 #[test]
 fn partitions_share_what_a_pattern_matches() {
     let matchers = vec![Matcher::equal("__name__", "up"), matcher("container", MatchOp::Regex, "a[a-z]+")];
@@ -189,19 +235,7 @@ proptest! {
 fn only_the_first_series_have_labels_that_nobody_wants() {
     let names = vec!["absent".to_owned(), "container".to_owned(), "pod".to_owned()];
     let select = |labels| {
-        let request = SelectRequest {
-            tenant: tenant(),
-            range: ALL_TIME,
-            matchers: vec![Matcher::equal("namespace", "n1")],
-            shard: Shard::ALL,
-            samples: WantedSamples::All,
-            labels,
-            series_max: usize::MAX,
-            deadline: None,
-            sources: None,
-            narrowed_by: Vec::new(),
-            cut: None,
-        };
+        let request = SelectRequest { labels, ..request(Matcher::equal("namespace", "n1"), ALL_TIME) };
         let mut selection = HEADS[0].select(&request, Order::Id).unwrap();
         let series = std::iter::from_fn(|| selection.next_batch().unwrap()).flatten();
         series.map(|series| series.labels).collect::<Vec<_>>()
