@@ -20,6 +20,9 @@ use crate::unicode::ClassNames;
 /// times as large.
 pub const NFA_BYTES_MAX: usize = 10 << 20;
 
+/// Smallest memory limit for the states of a lazy DFA. It is the default of `regex-automata`.
+const DFA_BYTES_MIN: usize = 2 << 20;
+
 /// Memory limit for a search with groups, which needs states times groups in the worst case.
 const GROUPS_BYTES_MAX: usize = 128 << 20;
 
@@ -163,7 +166,9 @@ impl CompiledPattern {
             let open = shape::open_ends(body);
             let hir = between(!open.start, open.hir, !open.end);
             let bytes_max = if is_deferred { usize::MAX } else { NFA_BYTES_MAX };
-            let build = move || build(&hir, WhichCaptures::None, bytes_max);
+            // A lazy DFA is only built if a few of its largest states fit. Without one, a search tries each alternative.
+            let dfa_bytes_max = if is_flat { estimate.clamp(DFA_BYTES_MIN, NFA_BYTES_MAX) } else { DFA_BYTES_MIN };
+            let build = move || build(&hir, WhichCaptures::None, bytes_max, dfa_bytes_max);
             let engine: Box<dyn FnOnce() -> meta::Regex + Send> = if is_small || is_deferred {
                 Box::new(move || build().expect("it is below the limit"))
             } else {
@@ -268,16 +273,17 @@ fn between(start: bool, hir: Hir, end: bool) -> Hir {
 
 fn build_with_groups(hir: &Hir, group_count: usize) -> Option<meta::Regex> {
     // A state of the NFA takes at least 16 bytes, as do the two slots of a group.
-    build(hir, WhichCaptures::All, NFA_BYTES_MAX.min(GROUPS_BYTES_MAX / group_count))
+    build(hir, WhichCaptures::All, NFA_BYTES_MAX.min(GROUPS_BYTES_MAX / group_count), DFA_BYTES_MIN)
 }
 
 /// Builds the automaton for `hir`. Returns `None` if it would be too large.
-fn build(hir: &Hir, captures: WhichCaptures, nfa_bytes_max: usize) -> Option<meta::Regex> {
+fn build(hir: &Hir, captures: WhichCaptures, nfa_bytes_max: usize, dfa_bytes_max: usize) -> Option<meta::Regex> {
     // The compiler first builds a trie of literals, with 100 bytes for each of theirs, and checks its limit afterwards.
     if literal_bytes(hir) > nfa_bytes_max.max(NFA_BYTES_MAX) / 20 {
         return None;
     }
     let config = meta::Config::new().which_captures(captures).nfa_size_limit(Some(nfa_bytes_max));
+    let config = config.hybrid_cache_capacity(dfa_bytes_max);
     let build = || meta::Builder::new().configure(config.clone()).build_from_hir(hir).ok();
     if levels_at_most(hir, LEVELS_ON_STACK) {
         return build();

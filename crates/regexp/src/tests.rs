@@ -108,6 +108,21 @@ fn common_patterns_need_no_automaton() {
 }
 
 #[test]
+fn a_long_list_with_dots_is_searched_by_a_dfa() {
+    let address = |n: usize| format!("10.0.{}.{}:8080", n >> 8, n & 255);
+    let regexp = matcher(&format!("({}|other)", Vec::from_iter((0..2000).step_by(2).map(address)).join("|")));
+    for n in 0..2100 {
+        assert_eq!(regexp.is_match(&address(n)), n < 2000 && n % 2 == 0, "{n}");
+    }
+    assert!(regexp.is_match("10é0\n0x2:8080") && !regexp.is_match("10.0.02:8080"));
+
+    // Only a lazy DFA has scratch memory before its first search.
+    let Decider::Engine(automaton) = &regexp.0.decider else { panic!("the list has no automaton") };
+    let scratch_bytes = automaton.engine.create_cache().memory_usage();
+    assert!((1..regexp.memory()).contains(&scratch_bytes), "{scratch_bytes}");
+}
+
+#[test]
 fn gaps_are_counted_in_characters() {
     for (pattern, yes, no) in [
         ("a.*b", &["ab", "aéb", "a\nb", "abab"][..], &["a", "b", "aba", ""][..]),
