@@ -186,11 +186,17 @@ impl Guard {
 
 fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: LoginStatus) -> Result<Caller, Denial> {
     let unlisted = routes::unlisted_tenants(request.method(), request.uri().path());
-    if route == Some(Route::Metrics) && login == LoginStatus::NotNeeded && in_force.loaded.file.operator_name.is_none()
-    {
+    let identity = RequestIdentity::resolve(in_force, request.headers(), login, unlisted);
+    // The metrics show all tenants, and a gateway may add a tenant's credentials to every request.
+    let is_tenant = match &identity {
+        Ok(identity) => !identity.is_operator && !identity.named.is_empty(),
+        Err(denied) => *denied == Denial::OtherTenant,
+    };
+    let has_no_logins = login == LoginStatus::NotNeeded && in_force.loaded.file.operator_name.is_none();
+    if route == Some(Route::Metrics) && has_no_logins && !is_tenant {
         return Ok(Caller::new(Vec::new(), false));
     }
-    let identity = match RequestIdentity::resolve(in_force, request.headers(), login, unlisted) {
+    let identity = match identity {
         Err(_) if route == Some(Route::Probe) && login == LoginStatus::NotNeeded => {
             return Ok(Caller::new(Vec::new(), false));
         }

@@ -143,7 +143,7 @@ impl Row {
 
     /// `None` if it does not matter, because the route shows nothing.
     fn admits(&self, caller: Caller, mode: Mode) -> Option<bool> {
-        let is_open = self.needs == "nothing" || self.needs.starts_with("nothing;") && mode == Mode::Tenants;
+        let is_open = self.needs == "nothing";
         Some(match (caller, mode) {
             (Caller::ForeignPage, _) => self.foreign_page == "yes",
             (Caller::Operator, _) | (Caller::Anonymous, Mode::Plain) => true,
