@@ -36,7 +36,7 @@ fn lowest<T: Ord>(file: &TenantsFile, tenants: &[TenantId], key: fn(TenantLimits
 impl QueryLimits {
     pub(crate) fn new(api: &Api, caller: &Caller) -> QueryLimits {
         let file = api.evaluator.tenants().current();
-        let tenants = caller.answerable();
+        let tenants = if caller.reads_all() { std::slice::from_ref(caller.account()) } else { caller.answerable() };
         QueryLimits {
             range: lowest(&file, tenants, |limits| limits.max_query_range),
             series: lowest(&file, tenants, |limits| limits.max_series_per_query)

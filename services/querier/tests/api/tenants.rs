@@ -632,7 +632,9 @@ async fn the_range_of_a_query_includes_its_windows_and_subqueries() {
         for tenants in ["a", "a|b"] {
             assert_eq!(get(&router, tenants, route).await["error"].as_str(), is_rejected.then_some(error), "{route}");
         }
-        assert_eq!(get(&router, "b", route).await["status"], "success", "{route}");
+        for tenants in ["b", "@all:a|anonymous|b"] {
+            assert_eq!(get(&router, tenants, route).await["status"], "success", "{route}");
+        }
     }
     assert_eq!(remote_read_error(&router, "a", 3_600_000).await, None);
     assert_eq!(remote_read_error(&router, "a", 3_600_001).await.as_deref(), Some(error));
