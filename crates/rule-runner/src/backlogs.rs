@@ -126,8 +126,8 @@ impl RunnerShared {
 fn add_writes_of_routers(report: &mut WriteReport, file: &TenantsFile) {
     for team in file.routing.teams() {
         for router in file.routers_of(team) {
-            let Some(routed) = report.get(router).copied() else { continue };
-            let writes = report.entry(team.clone()).or_insert(routed);
+            let Some(routed) = report.get(router).cloned() else { continue };
+            let writes = report.entry(team.clone()).or_insert_with(|| routed.clone());
             writes.idle = writes.idle.min(routed.idle);
             writes.lag = writes.lag.max(routed.lag);
             writes.unavailable_age = writes.unavailable_age.into_iter().chain(routed.unavailable_age).min();

@@ -7,6 +7,7 @@
 mod connections;
 mod fetch;
 mod rates;
+mod routed;
 mod service;
 mod table;
 mod window;

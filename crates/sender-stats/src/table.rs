@@ -12,6 +12,7 @@ use server::RequestClient;
 use tenants::TenantsFile;
 use tokio::time::Instant;
 
+use crate::routed::RoutedCounts;
 use crate::window::PeriodWindow;
 
 /// The reason for a rejection by a tenant's rate limit.
@@ -38,7 +39,7 @@ const NAMED_MAX: usize = 3;
 /// The tenants that have written to a process in the last hour.
 pub type WriteReport = BTreeMap<TenantId, TenantWrites>;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct TenantWrites {
     /// The time since a request was stored or throttled.
     pub idle: DurationMs,
@@ -48,6 +49,8 @@ pub struct TenantWrites {
     pub samples_per_second: f64,
     /// The time since a write was rejected because the storage was unavailable.
     pub unavailable_age: Option<DurationMs>,
+    /// The routed samples of a tenant with a rate limit, for each minute since 1970 that has lately got some.
+    pub routed_by_minute: BTreeMap<i64, u64>,
 }
 
 /// Clones share the table. No other lock is taken while its lock is held.
@@ -69,6 +72,9 @@ struct Tenant {
     samples: PeriodWindow<u64, 15>,
     lag: PeriodWindow<Option<DurationMs>, 5>,
     throttling: Option<Throttling>,
+    routed: RoutedCounts,
+    /// When the rate limit last rejected routed samples, which their sender does not retry.
+    discarded_at: Option<Instant>,
 }
 
 /// A run of rejections by the rate limit.
@@ -109,6 +115,34 @@ impl WriteTable {
         }
     }
 
+    /// The routed samples with a timestamp in this minute that all nodes have stored, as far as this one knows.
+    pub fn routed_samples(&self, tenant: &TenantId, minute: i64) -> u64 {
+        self.0.lock().tenants.get(tenant).map_or(0, |tenant| tenant.routed.total(minute))
+    }
+
+    /// Adds routed samples by minute, after [`WriteTable::record_stored`]. Forgets the minutes before `oldest_minute`.
+    pub fn record_routed(&self, tenant: &TenantId, by_minute: impl Iterator<Item = (i64, u64)>, oldest_minute: i64) {
+        let now = Instant::now();
+        if let Some(tenant) = self.0.lock().tenants.get_mut(tenant) {
+            by_minute.for_each(|(minute, samples)| tenant.routed.add(minute, samples, now));
+            tenant.routed.forget_before(oldest_minute);
+        }
+    }
+
+    /// Takes the routed samples of a tenant from the reports of the other nodes.
+    pub fn set_routed_elsewhere<'a>(&self, id: &TenantId, reports: impl Iterator<Item = &'a WriteReport>) {
+        if let Some(tenant) = self.0.lock().tenants.get_mut(id) {
+            tenant.routed.set_others(reports.filter_map(|report| Some(&report.get(id)?.routed_by_minute)));
+        }
+    }
+
+    /// Records that samples above the rate limit are lost, after [`WriteTable::record_rejected`].
+    pub fn record_discarded(&self, tenant: &TenantId) {
+        if let Some(tenant) = self.0.lock().tenants.get_mut(tenant) {
+            tenant.discarded_at = Some(Instant::now());
+        }
+    }
+
     /// Records a request that was rejected in whole or in part.
     pub fn record_rejected(&self, tenant: &TenantId, client: &RequestClient, reason: &'static str, message: &str) {
         let now = Instant::now();
@@ -141,6 +175,7 @@ impl WriteTable {
                 lag: tenant.lag.values(now).into_iter().flatten().max(),
                 is_throttled: tenant.throttling(now).is_some(),
                 samples_per_second: tenant.samples.per_second(now),
+                routed_by_minute: tenant.routed.report(now),
             };
             Some((id.clone(), writes))
         };
@@ -192,6 +227,8 @@ impl Table {
             samples: PeriodWindow::new(now),
             lag: PeriodWindow::new(now),
             throttling: None,
+            routed: RoutedCounts::default(),
+            discarded_at: None,
         });
         let has_capacity = self.row_count < ROWS_MAX || tenant.rows.len() < ROWS_PER_TENANT_MIN;
         let key =
@@ -217,6 +254,13 @@ impl Tenant {
     }
 
     fn problem(&self, name: &str, now: Instant) -> Option<Problem> {
+        if self.discarded_at.is_some_and(|at| now - at < THROTTLING_PAUSE_MAX) {
+            let description = format!(
+                "The tenant {name} is above its max_samples_per_second, so some of its routed samples are lost."
+            );
+            let advice = "Raise the limit, or send less.";
+            return Some(Problem::warning(ProblemName::TenantRateLimited, name, description, advice));
+        }
         let Throttling { first, last } = self.throttling(now)?;
         if last - first < THROTTLING_LISTED_AFTER {
             return None;

@@ -9,17 +9,14 @@ mod split;
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use model::{DurationMs, TimestampMs};
-use storage::{AppendError, SampleSource};
+use model::{TenantId, TimestampMs};
+use storage::{AppendError, RejectReason, SampleSource};
 
 use crate::Distributor;
 use crate::tenancy::TenantState;
 use crate::write::{StoreOutcome, TenantWrite, WriteRejection};
-pub(crate) use rate::{RateAllowance, RateLimited, RoutedRate};
-use split::TenantPart;
+pub(crate) use rate::{RateAllowance, RateLimited};
 
-/// A request whose newest sample is older is part of a backlog. Senders flush within seconds.
-const BACKLOG_AGE: DurationMs = DurationMs::secs(30);
 /// Maximum number of tenants that one request writes to at once. Each takes a call to every replica of its groups.
 const CONCURRENT_PARTS_MAX: usize = 64;
 
@@ -33,10 +30,8 @@ impl Distributor {
     ) -> Result<StoreOutcome, WriteRejection> {
         let file = self.tenancy.tenants.current();
         let parts = split::split(samples, &sender.id, label, &file.routing).map_err(AppendError::Malformed)?;
-        let is_backlog =
-            parts.iter().filter_map(TenantPart::newest).max().is_some_and(|at| write.now - at > BACKLOG_AGE);
         let states: Vec<Arc<TenantState>> = parts.iter().map(|part| self.states.get(&part.tenant)).collect();
-        let allowances = Vec::from_iter(states.iter().map(|state| self.allowance(state, is_backlog, write.now)));
+        let allowances = Vec::from_iter(parts.iter().map(|part| self.allowance(&part.tenant, write.now)));
         let writes = parts
             .iter()
             .zip(&allowances)
@@ -51,9 +46,12 @@ impl Distributor {
         let mut total = StoreOutcome::default();
         for (((part, state), allowance), mut stored) in parts.iter().zip(&states).zip(&allowances).zip(results) {
             let outcome = &mut stored.outcome;
-            allowance.iter().for_each(|allowance| allowance.charge(outcome.stored_samples));
             self.record_stored(&state.id, write.client, outcome);
-            self.states.record_lag(state, part.first().map(|first| write.now - first), outcome);
+            allowance.iter().for_each(|allowance| allowance.charge(outcome.stored_samples));
+            if outcome.rejections.iter().any(|rejection| rejection.reason == RejectReason::RateLimit) {
+                self.tenancy.writes.record_discarded(&state.id);
+            }
+            self.states.record_lag(state, part.first.map(|first| write.now - first), outcome);
             total.outcome.stored_samples += outcome.stored_samples;
             // The caller takes the start zeros out of the total.
             outcome.stored_samples = outcome.stored_samples.saturating_sub(part.zero_count);
@@ -71,14 +69,10 @@ impl Distributor {
     }
 
     /// `None` if the tenant has no rate limit.
-    fn allowance<'a>(&self, team: &'a TenantState, is_backlog: bool, now: TimestampMs) -> Option<RateAllowance<'a>> {
-        let (max, share) = self.states.limit_and_share(&team.id)?;
-        let tenants = &self.tenancy.tenants;
-        // Nodes share a limit by their current rates, which say nothing about the time of a backlog's samples.
-        let is_shared = !team.routed_rate.is_catching_up(is_backlog, now);
-        let rate = if is_shared { tenants.rates().admitted(&team.id, share) } else { max as f64 };
-        let name = tenants.current().name(&team.id).to_owned();
-        Some(team.routed_rate.allowance(name, max, rate, self.accepted(now)))
+    fn allowance<'a>(&'a self, team: &'a TenantId, now: TimestampMs) -> Option<RateAllowance<'a>> {
+        let file = self.tenancy.tenants.current();
+        let max = self.tenancy.tenants.limits(team).max_samples_per_second?;
+        Some(RateAllowance::new(&self.tenancy.writes, team, file.name(team).to_owned(), max, self.accepted(now)))
     }
 }
 

@@ -15,7 +15,6 @@ use sender_stats::WriteTable;
 use storage::AppendOutcome;
 use tenants::{BacklogPermit, Tenants};
 
-use crate::routing::RoutedRate;
 use crate::write::WriteRejection;
 
 /// A request whose first sample is so old is part of a backlog.
@@ -49,7 +48,6 @@ pub(crate) struct TenantState {
     pub(crate) id: TenantId,
     /// Families of remote write 2.0 and OTLP whose metadata is stored already.
     pub(crate) known_families: Arc<KnownFamilies>,
-    pub(crate) routed_rate: Arc<RoutedRate>,
     /// Set in the copy for a request whose token routes by this label. The rate limit and the counters of samples then
     /// apply to each tenant's part, and not to the request.
     pub(crate) route_by: Option<Arc<str>>,
@@ -126,12 +124,7 @@ impl TenantStates {
         let mut by_id = self.by_id.write();
         // Only a new tenant makes the map grow, so this is the time to remove tenants that the file no longer has.
         by_id.retain(|known, _| known.is_anonymous() || file.tenants.contains_key(known));
-        let new = || TenantState {
-            id: id.clone(),
-            known_families: Arc::default(),
-            routed_rate: Arc::default(),
-            route_by: None,
-        };
+        let new = || TenantState { id: id.clone(), known_families: Arc::default(), route_by: None };
         by_id.entry(id.clone()).or_insert_with(|| Arc::new(new())).clone()
     }
 
@@ -183,14 +176,10 @@ impl TenantStates {
         }
     }
 
-    /// The rate for the token bucket, which routed requests bypass.
+    /// The tenant's limit in samples per second, and this node's share of it. Routed requests bypass the token bucket.
     fn rate(&self, tenant: &TenantState) -> Option<(u64, f64)> {
-        if tenant.route_by.is_some() { None } else { self.limit_and_share(&tenant.id) }
-    }
-
-    /// The tenant's limit in samples per second, and this node's share of it.
-    pub(crate) fn limit_and_share(&self, tenant: &TenantId) -> Option<(u64, f64)> {
-        let max = self.tenancy.tenants.limits(tenant).max_samples_per_second?;
+        let max =
+            self.tenancy.tenants.limits(&tenant.id).max_samples_per_second.filter(|_| tenant.route_by.is_none())?;
         Some((max, max as f64 / (self.tenancy.receivers)().max(1) as f64))
     }
 

@@ -5,26 +5,19 @@
 
 use std::collections::BTreeMap;
 
-use model::{DurationMs, Labels, Metadata, SampleValue, SeriesId, TimeRange, TimestampMs};
+use model::{DurationMs, Labels, Metadata, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
+use sender_stats::WriteTable;
 use storage::{Appender, RejectReason, SampleSource};
 
 const MINUTE: DurationMs = DurationMs::mins(1);
 
-/// The routed samples that this node has stored for one tenant.
-#[derive(Default)]
-pub(crate) struct RoutedRate {
-    /// By minute since 1970. Has only minutes that the writer accepts. No other lock is taken while it is held.
-    stored: Mutex<BTreeMap<i64, u64>>,
-    backlog_at: Mutex<Option<TimestampMs>>,
-}
-
 /// What one request may store for a tenant.
 pub(crate) struct RateAllowance<'a> {
-    rate: &'a RoutedRate,
+    table: &'a WriteTable,
+    tenant: &'a TenantId,
     tenant_name: String,
     samples_per_second_max: u64,
-    per_minute: u64,
     accepted: TimeRange,
     /// The minutes that the request has samples of. Held during a walk.
     minutes: Mutex<BTreeMap<i64, MinuteAllowance>>,
@@ -38,50 +31,26 @@ struct MinuteAllowance {
     passed: u64,
 }
 
-impl RoutedRate {
-    /// Whether this request or one of the last minute is part of a backlog.
-    pub(super) fn is_catching_up(&self, is_backlog: bool, now: TimestampMs) -> bool {
-        let mut backlog_at = self.backlog_at.lock();
-        if is_backlog {
-            *backlog_at = Some(now);
-        }
-        backlog_at.is_some_and(|at| at <= now && now - at < MINUTE)
-    }
-
-    /// `admitted` is this node's part of `samples_per_second_max`.
-    pub(super) fn allowance(
-        &self,
+impl<'a> RateAllowance<'a> {
+    pub(super) fn new(
+        table: &'a WriteTable,
+        tenant: &'a TenantId,
         tenant_name: String,
         samples_per_second_max: u64,
-        admitted: f64,
         accepted: TimeRange,
-    ) -> RateAllowance<'_> {
-        let per_minute = (admitted * MINUTE.as_secs_f64()).ceil() as u64;
-        RateAllowance {
-            rate: self,
-            tenant_name,
-            samples_per_second_max,
-            per_minute,
-            accepted,
-            minutes: Mutex::default(),
-        }
+    ) -> RateAllowance<'a> {
+        RateAllowance { table, tenant, tenant_name, samples_per_second_max, accepted, minutes: Mutex::default() }
     }
-}
 
-impl RateAllowance<'_> {
     /// Counts the samples that have passed, but no more than were stored: other limits may have rejected some.
     pub(super) fn charge(&self, mut stored_samples: u64) {
         let minutes = self.minutes.lock();
-        let mut stored = self.rate.stored.lock();
-        for (minute, allowance) in minutes.iter() {
+        let counts = minutes.iter().map(|(minute, allowance)| {
             let count = allowance.passed.min(stored_samples);
             stored_samples -= count;
-            *stored.entry(*minute).or_default() += count;
-        }
-        let oldest = self.accepted.mint.0.div_euclid(MINUTE.0);
-        while let Some(entry) = stored.first_entry().filter(|entry| *entry.key() < oldest) {
-            entry.remove();
-        }
+            (*minute, count)
+        });
+        self.table.record_routed(self.tenant, counts, self.accepted.mint.0.div_euclid(MINUTE.0));
     }
 }
 
@@ -120,13 +89,14 @@ struct Limiter<'a, A> {
 impl<A: Appender> Limiter<'_, A> {
     #[inline]
     fn admit(&mut self, id: SeriesId, at: i64) -> bool {
-        let RateAllowance { rate, tenant_name, samples_per_second_max, per_minute, accepted, .. } = self.allowance;
+        let RateAllowance { table, tenant, tenant_name, samples_per_second_max, accepted, .. } = self.allowance;
         // The writer rejects it for its time.
         if !accepted.contains(TimestampMs(at)) {
             return true;
         }
         let minute = self.minutes.entry(at.div_euclid(MINUTE.0)).or_insert_with_key(|minute| {
-            let available = per_minute.saturating_sub(rate.stored.lock().get(minute).copied().unwrap_or(0));
+            let available =
+                samples_per_second_max.saturating_mul(60).saturating_sub(table.routed_samples(tenant, *minute));
             MinuteAllowance { available, left_in_walk: available, passed: 0 }
         });
         if minute.left_in_walk > 0 {

@@ -14,8 +14,8 @@ pub(super) struct TenantPart {
     /// The packed labels of all series.
     labels: Vec<u8>,
     items: Vec<Item>,
-    /// The times of the first and of the newest sample.
-    times: Option<(i64, i64)>,
+    /// The time of the first sample.
+    pub(super) first: Option<TimestampMs>,
 }
 
 /// A call of an [`Appender`]. Samples and exemplars belong to the series before them.
@@ -79,7 +79,7 @@ impl Splitter<'_> {
                 was_held,
                 labels: Vec::new(),
                 items: Vec::new(),
-                times: None,
+                first: None,
             });
             self.parts.len() - 1
         })
@@ -93,7 +93,7 @@ impl Splitter<'_> {
     #[inline]
     fn push_sample(&mut self, at: i64, item: Item) {
         let part = &mut self.parts[self.current];
-        part.times = Some(part.times.map_or((at, at), |(first, newest)| (first, newest.max(at))));
+        part.first.get_or_insert(TimestampMs(at));
         part.items.push(item);
     }
 }
@@ -171,16 +171,6 @@ impl Appender for Splitter<'_> {
             Some(Item::Rejected(last)) if last.0 == reason => last.1 += sample_count,
             _ => items.push(Item::Rejected(Box::new((reason, sample_count, example())))),
         }
-    }
-}
-
-impl TenantPart {
-    pub(super) fn first(&self) -> Option<TimestampMs> {
-        self.times.map(|(first, _)| TimestampMs(first))
-    }
-
-    pub(super) fn newest(&self) -> Option<TimestampMs> {
-        self.times.map(|(_, newest)| TimestampMs(newest))
     }
 }
 

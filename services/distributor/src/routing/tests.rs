@@ -2,7 +2,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use batch::Batch;
 use futures::FutureExt;
-use model::TenantId;
+use model::DurationMs;
 use process::{Process, clock};
 use replication::GroupEntry;
 use replication::replica::{NotNow, PushReply};
@@ -54,19 +54,21 @@ fn rejections(distributor: &Distributor, tenant: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_excess_of_one_tenant_is_rejected_for_good_and_recorded_only_there() {
     let distributor = distributor();
-    // Ahead of the clock, so that a slow test makes no backlog of it.
-    let at = clock::now() + DurationMs::mins(5);
-    let first = [lines("debug", "shop", 100, at), lines("noise", "shop", 25, at), lines("debug", "search", 5, at)];
+    let at = clock::now();
+    let first = [lines("debug", "shop", 100, at), lines("noise", "shop", 65, at), lines("debug", "search", 5, at)];
     let (status, text) = push(&distributor, &first).await;
-    let why = "5 samples refused: tenant \"a\" is above its max_samples_per_second of 1 (25 samples of the request are stored)\n";
-    assert_eq!((status, text.as_str()), (400, why), "this node has a third of 60 samples");
+    let why = "5 samples refused: tenant \"a\" is above its max_samples_per_second of 1 (65 samples of the request are stored)\n";
+    assert_eq!((status, text.as_str()), (400, why));
+    let problems = distributor.tenancy.writes.problems(&distributor.tenancy.tenants.current());
+    let problems = Vec::from_iter(problems.iter().map(|problem| (problem.subject.as_str(), problem.severity)));
+    assert_eq!(problems, [("a", health::Severity::Warning)]);
     assert_eq!(
         ["a", "b", "p"].map(|tenant| rejections(&distributor, tenant).join(" ")),
         ["max_samples_per_second", "", ""]
     );
 
-    let (status, text) = push(&distributor, &[lines("m", "other", 21, at), lines("m", "shop", 1, at)]).await;
-    assert!(status == 400 && text.contains("tenant \"p\"") && text.contains("(20 samples of"), "{text}");
+    let (status, text) = push(&distributor, &[lines("m", "other", 61, at), lines("m", "shop", 1, at)]).await;
+    assert!(status == 400 && text.contains("tenant \"p\"") && text.contains("(60 samples of"), "{text}");
     assert_eq!(push(&distributor, &[lines("m", "search", 15, at)]).await.0, 204, "the token's tenant stalls nobody");
 }
 
@@ -85,4 +87,21 @@ async fn a_backlog_within_the_limit_is_stored_however_fast_and_often_it_is_sent(
     assert_eq!(push(&distributor, &[lines("more", "shop", 1, now - DurationMs::mins(9))]).await.0, 400);
     let report = distributor.tenancy.writes.report();
     assert!(report[&TenantId::new("p").unwrap()].unavailable_age.is_some(), "rulers learn that the sender is held up");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_gets_exactly_its_rate_however_its_requests_are_spread() {
+    let team = TenantId::new("a").unwrap();
+    let at = clock::now();
+    for spread in [[60, 0, 0], [20, 20, 20], [1, 9, 50]] {
+        let nodes = [(); 3].map(|()| distributor());
+        for (node, count) in nodes.iter().zip(spread) {
+            let earlier = lines("m", "shop", 1, at - DurationMs::mins(1));
+            assert_eq!(push(node, &[earlier, lines("m", "shop", count, at)]).await, (204, String::new()));
+        }
+        let reports = [&nodes[0], &nodes[1]].map(|node| node.tenancy.writes.report());
+        nodes[2].tenancy.writes.set_routed_elsewhere(&team, reports.iter());
+        assert_eq!(push(&nodes[2], &[lines("more", "shop", 1, at)]).await.0, 400, "{spread:?}");
+        assert_eq!(push(&nodes[2], &[lines("more", "shop", 57, at - DurationMs::mins(1))]).await.0, 204);
+    }
 }
