@@ -61,6 +61,7 @@ impl TargetListing {
     pub(crate) fn error(&self) -> Option<String> {
         let first = self.first_error.as_ref()?;
         let others = if self.error_count > 1 { format!(" (and {} more)", self.error_count - 1) } else { String::new() };
-        Some(format!("{first}{others}; other targets are up to date"))
+        let rest = if self.found.is_empty() { "" } else { "; other targets are up to date" };
+        Some(format!("{first}{others}{rest}"))
     }
 }

@@ -25,13 +25,14 @@ use wire::{Fields, ZooKeeperError};
 pub(crate) const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Without changes, a refresh ends after this time. It retries znodes that it may not read, and targets that wait for memory.
 const REFRESH_INTERVAL_MAX: Duration = Duration::from_secs(30);
-/// The delay after all servers have failed.
-const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// The first delay after all servers have failed. It doubles up to the maximum, because each failure is logged.
+const RECONNECT_DELAY_MIN: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(15);
 /// Estimated memory of a znode, without its path and labels.
 const ZNODE_BYTES: usize = 128;
 
 pub(crate) async fn run(config: ZooKeeperDiscovery, budget: Budget, poller: Poller) {
-    let mut watcher = Watcher { config, budget, session: None };
+    let mut watcher = Watcher { config, budget, session: None, reconnect_delay: RECONNECT_DELAY_MIN };
     poller.run(async move || watcher.refresh().await).await;
 }
 
@@ -39,6 +40,7 @@ struct Watcher {
     config: ZooKeeperDiscovery,
     budget: Budget,
     session: Option<Session>,
+    reconnect_delay: Duration,
 }
 
 impl Watcher {
@@ -46,8 +48,11 @@ impl Watcher {
         if let Some(mut session) = self.session.take() {
             match session.follow().await {
                 Ok(()) => return Ok(self.session.insert(session).listing()),
-                Err(error) => tracing::warn!(%error, "ZooKeeper session lost, starting a new one"),
+                Err(error) => {
+                    tracing::warn!(%error, paths = ?self.config.paths, "ZooKeeper session lost, starting a new one")
+                }
             }
+            self.reconnect_delay = RECONNECT_DELAY_MIN;
         }
         let mut servers = self.config.servers.clone();
         servers.shuffle(&mut rand::rng());
@@ -58,7 +63,9 @@ impl Watcher {
                 Err(error) => errors.insert(format!("{server}: {error}")),
             };
         }
-        Err(RefreshFailure { message: Vec::from_iter(errors).join("; "), retry_after: Some(RECONNECT_DELAY) })
+        let retry_after = Some(self.reconnect_delay);
+        self.reconnect_delay = RECONNECT_DELAY_MAX.min(2 * self.reconnect_delay);
+        Err(RefreshFailure { message: Vec::from_iter(errors).join("; "), retry_after })
     }
 }
 
@@ -163,4 +170,24 @@ pub(crate) fn targets_in(bytes: &[u8]) -> Vec<Labels> {
         .into_iter()
         .filter_map(|format| members::target(format, "/a", bytes))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_delay_between_failed_connections_grows() {
+        let config = ZooKeeperDiscovery {
+            format: MemberFormat::Nerve,
+            servers: vec!["127.0.0.1:1".to_owned()],
+            paths: vec!["/a".to_owned()],
+            timeout: model::DurationMs::secs(1),
+        };
+        let budget = crate::Dependencies::default().budget;
+        let mut watcher = Watcher { config, budget, session: None, reconnect_delay: RECONNECT_DELAY_MIN };
+        for seconds in [1, 2, 4, 8, 15, 15] {
+            assert_eq!(watcher.refresh().await.err().unwrap().retry_after, Some(Duration::from_secs(seconds)));
+        }
+    }
 }

@@ -22,6 +22,10 @@ pub(super) async fn machines(refresh: &Refresh<'_>, config: &Outscale) -> Result
         let body = request.body.as_deref().unwrap_or_default();
         request.headers = sign_with(&keys, Method::POST, "oapi", &config.region, &url, request.headers, body).await?;
         let mut page = refresh.json(&request).await?;
+        // An empty page may lack the list.
+        if page["ResponseContext"].is_object() && page["Vms"].is_null() {
+            page["Vms"] = json!([]);
+        }
         for machine in &take_items(&mut page, "Vms").map_err(|error| request.error(error))? {
             add_machine(refresh, machine, &config.region)?;
         }

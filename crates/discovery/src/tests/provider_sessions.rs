@@ -31,6 +31,7 @@ async fn an_empty_list_removes_the_targets_without_a_problem() {
         ("marathon", vec![("", json!({"apps": []}))]),
         ("oci-instance", vec![("", json!([]))]),
         ("outscale", vec![("", json!({"Vms": []}))]),
+        ("outscale", vec![("", json!({"ResponseContext": {"RequestId": "r"}}))]),
         ("rds-clusters", vec![("DescribeDBInstances", empty_result("DescribeDBInstances"))]),
         ("stackit", vec![("", json!({"items": []}))]),
         ("triton-cn", vec![("", json!({"cns": []}))]),
