@@ -18,6 +18,8 @@ pub struct DiscoveryDelays {
     pub rest_retry_min: Duration,
     /// The first delay after a refresh has failed, if the refresh interval is longer.
     pub refresh_retry_min: Duration,
+    /// How often all znodes are read again. ZooKeeper sends no event for one that an ACL has hidden.
+    pub zookeeper_resync: Duration,
 }
 
 impl Default for DiscoveryDelays {
@@ -30,6 +32,7 @@ impl Default for DiscoveryDelays {
             consul_retry: Duration::from_secs(15),
             rest_retry_min: Duration::from_secs(1),
             refresh_retry_min: Duration::from_secs(10),
+            zookeeper_resync: Duration::from_secs(60),
         }
     }
 }

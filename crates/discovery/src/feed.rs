@@ -167,7 +167,10 @@ impl Feed {
                 poller.run(async move || nomad.refresh().await).boxed()
             }
             ServiceDiscovery::Provider(discovery) => providers::run(*discovery, dependencies, poller),
-            ServiceDiscovery::ZooKeeper(config) => zookeeper::run(config, dependencies.budget.clone(), poller).boxed(),
+            ServiceDiscovery::ZooKeeper(config) => {
+                zookeeper::run(config, dependencies.budget.clone(), dependencies.delays.zookeeper_resync, poller)
+                    .boxed()
+            }
             ServiceDiscovery::Eureka(eureka) => {
                 let eureka = Eureka::new(&eureka, dependencies)?;
                 poller.run(async move || eureka.refresh().await).boxed()

@@ -27,6 +27,7 @@ pub(crate) fn quick() -> Dependencies {
         consul_retry: Duration::from_secs(1),
         rest_retry_min: Duration::from_millis(1),
         refresh_retry_min: Duration::from_secs(1),
+        ..DiscoveryDelays::default()
     };
     Dependencies { delays, ..Dependencies::default() }
 }

@@ -14,6 +14,7 @@ use config::discovery::{MemberFormat, ZooKeeperDiscovery};
 use limits::{Budget, Reservation};
 use model::Labels;
 use rand::seq::SliceRandom;
+use tokio::time::Instant;
 
 use crate::group::OriginTargets;
 use crate::listing::TargetListing;
@@ -23,22 +24,21 @@ use wire::{Fields, ZooKeeperError};
 
 /// Coalesces changes.
 pub(crate) const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// Without changes, a refresh ends after this time. It retries znodes that it may not read, and targets that wait for memory.
-const REFRESH_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// The first delay after all servers have failed. It doubles up to the maximum, because each failure is logged.
 const RECONNECT_DELAY_MIN: Duration = Duration::from_secs(1);
 const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(15);
 /// Estimated memory of a znode, without its path and labels.
 const ZNODE_BYTES: usize = 128;
 
-pub(crate) async fn run(config: ZooKeeperDiscovery, budget: Budget, poller: Poller) {
-    let mut watcher = Watcher { config, budget, session: None, reconnect_delay: RECONNECT_DELAY_MIN };
+pub(crate) async fn run(config: ZooKeeperDiscovery, budget: Budget, resync: Duration, poller: Poller) {
+    let mut watcher = Watcher { config, budget, resync, session: None, reconnect_delay: RECONNECT_DELAY_MIN };
     poller.run(async move || watcher.refresh().await).await;
 }
 
 struct Watcher {
     config: ZooKeeperDiscovery,
     budget: Budget,
+    resync: Duration,
     session: Option<Session>,
     reconnect_delay: Duration,
 }
@@ -46,7 +46,7 @@ struct Watcher {
 impl Watcher {
     async fn refresh(&mut self) -> Result<TargetListing, RefreshFailure> {
         if let Some(mut session) = self.session.take() {
-            match session.follow().await {
+            match session.follow(self.resync).await {
                 Ok(()) => return Ok(self.session.insert(session).listing()),
                 Err(error) => {
                     tracing::warn!(%error, paths = ?self.config.paths, "ZooKeeper session lost, starting a new one")
@@ -78,6 +78,7 @@ struct Session {
     /// The znodes that an ACL hides. They cannot have a watch.
     forbidden: BTreeSet<String>,
     reservation: Reservation,
+    all_read_at: Instant,
 }
 
 impl Session {
@@ -90,14 +91,19 @@ impl Session {
             znodes: BTreeMap::new(),
             forbidden: BTreeSet::new(),
             reservation: budget.reservation(),
+            all_read_at: Instant::now(),
         };
         session.read_all(roots).await?;
         Ok(session)
     }
 
-    /// Waits for changes, and reads them.
-    async fn follow(&mut self) -> Result<(), ZooKeeperError> {
-        let mut changed = self.connection.changes(REFRESH_INTERVAL_MAX).await?;
+    /// Waits for changes, and reads them. Reads all znodes once they are `resync` old.
+    async fn follow(&mut self, resync: Duration) -> Result<(), ZooKeeperError> {
+        let mut changed = self.connection.changes(resync.saturating_sub(self.all_read_at.elapsed())).await?;
+        if self.all_read_at.elapsed() >= resync {
+            self.all_read_at = Instant::now();
+            changed.extend(self.znodes.keys().cloned());
+        }
         changed.append(&mut self.forbidden);
         self.read_all(changed).await
     }
@@ -185,7 +191,8 @@ mod tests {
             timeout: model::DurationMs::secs(1),
         };
         let budget = crate::Dependencies::default().budget;
-        let mut watcher = Watcher { config, budget, session: None, reconnect_delay: RECONNECT_DELAY_MIN };
+        let resync = Duration::MAX;
+        let mut watcher = Watcher { config, budget, resync, session: None, reconnect_delay: RECONNECT_DELAY_MIN };
         for seconds in [1, 2, 4, 8, 15, 15] {
             assert_eq!(watcher.refresh().await.err().unwrap().retry_after, Some(Duration::from_secs(seconds)));
         }

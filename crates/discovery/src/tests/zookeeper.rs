@@ -22,6 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const CREATE: i32 = 1;
 const DELETE: i32 = 2;
 const SET_DATA: i32 = 5;
+const SET_ACL: i32 = 7;
 const CLOSE_SESSION: i32 = -11;
 const ANY_VERSION: [u8; 4] = (-1_i32).to_be_bytes();
 const ALL_PERMISSIONS: i32 = 31;
@@ -71,7 +72,7 @@ impl Writer {
     }
 
     async fn create_with(&mut self, path: &str, data: &str, permissions: i32, is_ephemeral: bool) {
-        let acl = [&1_i32.to_be_bytes()[..], &permissions.to_be_bytes(), &sized(b"world"), &sized(b"anyone")].concat();
+        let acl = acl(permissions);
         let flags = i32::from(is_ephemeral).to_be_bytes().to_vec();
         self.0.call(CREATE, &[sized(path.as_bytes()), sized(data.as_bytes()), acl, flags].concat()).await.unwrap();
     }
@@ -83,9 +84,17 @@ impl Writer {
             .unwrap();
     }
 
+    async fn hide(&mut self, path: &str) {
+        self.0.call(SET_ACL, &[&sized(path.as_bytes())[..], &acl(ALL_BUT_READ), &ANY_VERSION].concat()).await.unwrap();
+    }
+
     async fn delete(&mut self, path: &str) {
         self.0.call(DELETE, &[&sized(path.as_bytes())[..], &ANY_VERSION].concat()).await.unwrap();
     }
+}
+
+fn acl(permissions: i32) -> Vec<u8> {
+    [&1_i32.to_be_bytes()[..], &permissions.to_be_bytes(), &sized(b"world"), &sized(b"anyone")].concat()
 }
 
 /// Relays connections while `is_up`. Otherwise they stay open, and lose all bytes.
@@ -136,6 +145,7 @@ async fn members_of_a_real_zookeeper_are_followed_also_after_a_lost_session() {
     let address = format!("127.0.0.1:{port}");
     let mut writer = Writer::connect(&address).await;
     has_the_targets_of_prometheus(&mut writer, &address).await;
+    notices_changes_without_an_event(&mut writer, &address).await;
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let config = json!({"servers": [listener.local_addr().unwrap().to_string()], "paths": ["/live"], "timeout": "2s"});
@@ -172,6 +182,20 @@ async fn has_the_targets_of_prometheus(writer: &mut Writer, address: &str) {
         let discovery = start(mechanism, &json!({"servers": [closed, address], "paths": [path]}), "", &quick());
         wait_for(&mut discovery.known(), mechanism, |known| targets(known) == expected(&case[mechanism])).await;
     }
+}
+
+async fn notices_changes_without_an_event(writer: &mut Writer, address: &str) {
+    writer.create("/quiet", "").await;
+    writer.create("/quiet/a", &member("a")).await;
+    let mut dependencies = quick();
+    dependencies.delays.zookeeper_resync = Duration::from_millis(100);
+    let discovery =
+        start("nerve", &json!({"servers": [address], "paths": ["/quiet"], "timeout": "3s"}), "", &dependencies);
+    wait_for_hosts(&discovery, &["a"]).await;
+    writer.hide("/quiet/a").await;
+    wait_for_error(&discovery, "/quiet/a: the ACL does not allow reading").await;
+    writer.delete("/quiet/a").await;
+    wait_for_hosts(&discovery, &[]).await;
 }
 
 /// Leaves the member `/live/a` with the host `b`.
