@@ -184,19 +184,20 @@ impl Guard {
     }
 }
 
+/// The metrics show all tenants. A gateway may add a tenant's credentials to every request, so any credentials are checked.
+fn are_metrics_open(in_force: &InForce, request: &Request) -> bool {
+    let file = &in_force.loaded.file;
+    let headers = request.headers();
+    let has_credentials = headers.contains_key(header::AUTHORIZATION) || headers.contains_key(TENANT_HEADER);
+    file.operator_name.is_none() && !(file.enabled && has_credentials)
+}
+
 fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: LoginStatus) -> Result<Caller, Denial> {
     let unlisted = routes::unlisted_tenants(request.method(), request.uri().path());
-    let identity = RequestIdentity::resolve(in_force, request.headers(), login, unlisted);
-    // The metrics show all tenants, and a gateway may add a tenant's credentials to every request.
-    let is_tenant = match &identity {
-        Ok(identity) => !identity.is_operator && !identity.named.is_empty(),
-        Err(denied) => *denied == Denial::OtherTenant,
-    };
-    let has_no_logins = login == LoginStatus::NotNeeded && in_force.loaded.file.operator_name.is_none();
-    if route == Some(Route::Metrics) && has_no_logins && !is_tenant {
+    if route == Some(Route::Metrics) && login == LoginStatus::NotNeeded && are_metrics_open(in_force, request) {
         return Ok(Caller::new(Vec::new(), false));
     }
-    let identity = match identity {
+    let identity = match RequestIdentity::resolve(in_force, request.headers(), login, unlisted) {
         Err(_) if route == Some(Route::Probe) && login == LoginStatus::NotNeeded => {
             return Ok(Caller::new(Vec::new(), false));
         }

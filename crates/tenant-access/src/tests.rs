@@ -435,7 +435,11 @@ async fn an_operator_token_has_its_rights_at_every_tenant_and_on_the_routes_of_o
 async fn behind_a_gateway_only_the_name_of_operators_opens_their_routes() {
     let node = Node::new(Some("{enabled: true, trust_header: true}"), map(&[Feature::Tenants]));
     node.check(NotNeeded, &[("POST /-/quit", &[], 403, "for operators"), ("GET /metrics", &[], 200, "")]).await;
-    node.check(NotNeeded, &[("GET /metrics", &[(ORG, "anonymous")], 403, "for operators")]).await;
+    for (header, status) in
+        [((ORG, "anonymous"), 403), ((ORG, "removed"), 403), ((ORG, "a/b"), 400), ((AUTH, "Bearer x"), 401)]
+    {
+        node.check(NotNeeded, &[("GET /metrics", &[header], status, "error")]).await;
+    }
     for (keys, error) in
         [("operator_name: ops", "needs trust_header"), ("trust_header: true\noperator_name: a", "a is one")]
     {
