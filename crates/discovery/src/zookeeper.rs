@@ -100,12 +100,14 @@ impl Session {
     /// Waits for changes, and reads them. Reads all znodes once they are `resync` old.
     async fn follow(&mut self, resync: Duration) -> Result<(), ZooKeeperError> {
         let mut changed = self.connection.changes(resync.saturating_sub(self.all_read_at.elapsed())).await?;
-        if self.all_read_at.elapsed() >= resync {
-            self.all_read_at = Instant::now();
-            changed.extend(self.znodes.keys().cloned());
-        }
         changed.append(&mut self.forbidden);
-        self.read_all(changed).await
+        if self.all_read_at.elapsed() < resync {
+            return self.read_all(changed).await;
+        }
+        changed.extend(self.znodes.keys().cloned());
+        self.read_all(changed).await?;
+        self.all_read_at = Instant::now();
+        Ok(())
     }
 
     /// Reads znodes and their new descendants.
