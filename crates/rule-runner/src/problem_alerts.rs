@@ -249,7 +249,12 @@ impl RunnerShared {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use futures::future::BoxFuture;
     use health::Onsets;
+    use httpclient::UnsupportedOption;
+    use notifier::{AlertmanagerClient, AlertmanagerTransport};
+    use tokio::sync::mpsc;
 
     use super::*;
 
@@ -310,6 +315,56 @@ mod tests {
         let shown = format!("{} {:?}", own[0].1.labels, own[0].1.annotations);
         assert!(shown.starts_with(r#"{alertname="NarthexTenantRulesNotLoaded", severity="warning", subject="t10"}"#));
         assert!(!shown.contains("secret"), "{shown}");
+    }
+
+    /// Passes on the URL, tenant and body of each request to an Alertmanager.
+    #[derive(Clone)]
+    struct Posts(mpsc::UnboundedSender<(String, Option<TenantId>, Bytes)>);
+
+    impl AlertmanagerTransport for Posts {
+        fn open(&self, _: &config::AlertmanagerConfig) -> Result<Arc<dyn AlertmanagerClient>, UnsupportedOption> {
+            Ok(Arc::new(self.clone()))
+        }
+    }
+
+    impl AlertmanagerClient for Posts {
+        fn post(&self, url: String, tenant: Option<TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
+            drop(self.0.send((url, tenant, body)));
+            Box::pin(async { Ok(()) })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_problem_of_a_tenant_reaches_its_alertmanager_and_the_operators_and_no_other() {
+        let own = |host: &str| format!("{{alertmanagers: [{{static_configs: [{{targets: ['{host}:1']}}]}}]}}");
+        let text = format!("enabled: true\ntenants: {{a: {}, b: {}}}", own("of-a"), own("of-b"));
+        let tenants = Tenants::new(config::tenants::parse_tenants(&text, "").unwrap());
+        let text = format!("alerting: {}", own("operator"));
+        let config = config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap();
+        let (posts, mut posted) = mpsc::unbounded_channel();
+        let transport = Arc::new(Posts(posts));
+        let notifier = Notifier::new(Default::default(), transport, Default::default(), Default::default());
+        notifier.apply(&config.alerting, Labels::empty()).unwrap();
+        assert!(notifier.set_tenants(tenants.current()).is_empty());
+        let health = ProblemRegistry::default();
+        health.add_source(|| vec![Problem::warning(ProblemName::TenantNearLimit, "a", "secret", "")]);
+        let began = tokio::time::Instant::now();
+        let clock = ClusterClock::new(move || TimestampMs(began.elapsed().as_millis() as i64));
+        let notifier = Some(Arc::new(notifier));
+        let alerts = ProblemAlerts { health, notifier, tenants, clock, external_url: String::new() };
+        let (_stop, stopped) = watch::channel(false);
+        let ran =
+            tokio::time::timeout(WARNING_AFTER.to_std() + 5 * CHECK_INTERVAL, alerts.run(Handle::current(), stopped));
+        assert!(ran.await.is_err());
+        let mut received = Vec::new();
+        while let Ok((url, tenant, body)) = posted.try_recv() {
+            let body = String::from_utf8_lossy(&body);
+            assert!(body.contains("NarthexTenantNearLimit"), "{body}");
+            received.push((url, tenant == TenantId::new("a"), body.contains("secret")));
+        }
+        received.sort();
+        let url = |host| format!("http://{host}:1/api/v2/alerts");
+        assert_eq!(received, [(url("of-a"), true, false), (url("operator"), false, true)]);
     }
 
     #[test]

@@ -14,5 +14,6 @@ mod window;
 
 pub use connections::{TIMED_OUT, TenantConnections, WriteConnection, WriteConnectionState};
 pub use fetch::{ReceiverFetchError, ReceiverPeers, Receivers};
+pub use proto::v1::RoutedRequest;
 pub use service::ReceiverService;
 pub use table::{THROTTLED, TenantWrites, WriteReport, WriteTable};

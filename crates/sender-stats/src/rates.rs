@@ -28,7 +28,7 @@ impl Receivers {
                 let reports = Vec::from_iter(reports.into_iter().map(|(_, report)| report));
                 for (tenant, max) in limited {
                     tenants.rates().set_available(&tenant, available(&tenant, max as f64, &reports));
-                    self.table.set_routed_elsewhere(&tenant, reports.iter().flatten());
+                    self.table.add_routed_elsewhere(&tenant, reports.iter().flatten());
                 }
             }
         })

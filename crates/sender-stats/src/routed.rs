@@ -1,52 +1,64 @@
 //! Counts the routed samples of a tenant by the minute of their timestamps, across all nodes.
 //!
-//! Samples above the limit are lost. So a node uses only what the others have reported, and no estimate: a late or
-//! missing report lets more samples pass, and never fewer.
+//! Samples above the limit are lost, so a count may be too low and never too high. A node counts each request once, by
+//! its fingerprint, however often it is sent and whichever nodes store it. A missed report lets more samples pass, and
+//! so does a collision of fingerprints.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
+use proto::v1::RoutedRequest;
 use tokio::time::Instant;
 
-/// A minute is reported for this long after its count has changed. Senders are at about the same minute on all nodes.
-const REPORTED_FOR: Duration = Duration::from_secs(120);
+/// A node reports a request for this long. The others fetch its report three times in that time.
+const REPORTED_FOR: Duration = Duration::from_secs(6);
+/// A minute is forgotten after this long without a request. That bounds the memory by the rate of requests.
+const IDLE_MAX: Duration = Duration::from_secs(120);
 
-/// Minutes count since 1970.
 #[derive(Default)]
 pub(crate) struct RoutedCounts {
-    /// With the time of the last change.
-    own: BTreeMap<i64, (u64, Instant)>,
-    of_others: BTreeMap<i64, u64>,
+    /// By minutes since 1970.
+    minutes: BTreeMap<i64, MinuteCount>,
+    /// The requests that this node has lately stored, oldest first.
+    own: VecDeque<(Instant, RoutedRequest)>,
+}
+
+struct MinuteCount {
+    samples: u64,
+    samples_by_fingerprint: HashMap<u32, u32>,
+    requested_at: Instant,
 }
 
 impl RoutedCounts {
-    pub(crate) fn total(&self, minute: i64) -> u64 {
-        let own = self.own.get(&minute).map_or(0, |(count, _)| *count);
-        own.saturating_add(self.of_others.get(&minute).copied().unwrap_or(0))
+    /// The samples of a minute, without those of the request with this fingerprint.
+    pub(crate) fn of_other_requests(&self, minute: i64, fingerprint: u32) -> u64 {
+        let Some(count) = self.minutes.get(&minute) else { return 0 };
+        count.samples - u64::from(count.samples_by_fingerprint.get(&fingerprint).copied().unwrap_or(0))
     }
 
-    pub(crate) fn add(&mut self, minute: i64, samples: u64, now: Instant) {
-        let (count, changed_at) = self.own.entry(minute).or_insert((0, now));
-        *count += samples;
-        *changed_at = now;
+    /// Adds a request that this node has stored.
+    pub(crate) fn add_own(&mut self, request: RoutedRequest, now: Instant) {
+        self.add(request, now);
+        self.own.push_back((now, request));
     }
 
-    pub(crate) fn forget_before(&mut self, minute: i64) {
-        while let Some(entry) = self.own.first_entry().filter(|entry| *entry.key() < minute) {
-            entry.remove();
+    pub(crate) fn add(&mut self, request: RoutedRequest, now: Instant) {
+        let new = || MinuteCount { samples: 0, samples_by_fingerprint: HashMap::new(), requested_at: now };
+        let count = self.minutes.entry(request.minute).or_insert_with(new);
+        count.requested_at = now;
+        if request.samples > 0 {
+            let counted = count.samples_by_fingerprint.entry(request.fingerprint).or_default();
+            count.samples += u64::from(request.samples.saturating_sub(*counted));
+            *counted = request.samples.max(*counted);
         }
     }
 
-    pub(crate) fn report(&self, now: Instant) -> BTreeMap<i64, u64> {
-        let recent = self.own.iter().filter(|(_, (_, changed_at))| now - *changed_at < REPORTED_FOR);
-        recent.map(|(minute, (count, _))| (*minute, *count)).collect()
+    pub(crate) fn expire(&mut self, now: Instant) {
+        self.minutes.retain(|_, count| now - count.requested_at < IDLE_MAX);
+        self.own.drain(..self.own.partition_point(|(at, _)| now - *at >= REPORTED_FOR));
     }
 
-    pub(crate) fn set_others<'a>(&mut self, reports: impl Iterator<Item = &'a BTreeMap<i64, u64>>) {
-        self.of_others.clear();
-        for (minute, count) in reports.flatten() {
-            let sum = self.of_others.entry(*minute).or_default();
-            *sum = sum.saturating_add(*count);
-        }
+    pub(crate) fn report(&self, now: Instant) -> Vec<RoutedRequest> {
+        self.own.iter().filter(|(at, _)| now - *at < REPORTED_FOR).map(|(_, request)| *request).collect()
     }
 }

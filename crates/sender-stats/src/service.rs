@@ -34,7 +34,7 @@ impl Receiver for ReceiverService {
             is_throttled: writes.is_throttled,
             samples_per_second: writes.samples_per_second,
             unavailable_age_ms: writes.unavailable_age.map(|age| age.0),
-            routed_by_minute: writes.routed_by_minute.into_iter().collect(),
+            routed: writes.routed,
         };
         Ok(Response::new(WritesReply { tenants: self.table.report().into_iter().map(encode).collect() }))
     }
@@ -55,7 +55,7 @@ pub(crate) fn decode_report(reply: WritesReply) -> WriteReport {
             is_throttled: sent.is_throttled,
             samples_per_second: sent.samples_per_second.max(0.0),
             unavailable_age: sent.unavailable_age_ms.map(DurationMs),
-            routed_by_minute: sent.routed_by_minute.into_iter().collect(),
+            routed: sent.routed,
         };
         Some((TenantId::new(&sent.tenant)?, writes))
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use health::{Problem, ProblemName, Severity};
 use model::{DurationMs, TenantId};
 use parking_lot::{Mutex, MutexGuard};
-use proto::v1::{LastRefusal, SenderConnection};
+use proto::v1::{LastRefusal, RoutedRequest, SenderConnection};
 use server::RequestClient;
 use tenants::TenantsFile;
 use tokio::time::Instant;
@@ -49,8 +49,8 @@ pub struct TenantWrites {
     pub samples_per_second: f64,
     /// The time since a write was rejected because the storage was unavailable.
     pub unavailable_age: Option<DurationMs>,
-    /// The routed samples of a tenant with a rate limit, for each minute since 1970 that has lately got some.
-    pub routed_by_minute: BTreeMap<i64, u64>,
+    /// The routed requests of the last seconds, if the tenant has a rate limit.
+    pub routed: Vec<RoutedRequest>,
 }
 
 /// Clones share the table. No other lock is taken while its lock is held.
@@ -115,24 +115,27 @@ impl WriteTable {
         }
     }
 
-    /// The routed samples with a timestamp in this minute that all nodes have stored, as far as this one knows.
-    pub fn routed_samples(&self, tenant: &TenantId, minute: i64) -> u64 {
-        self.0.lock().tenants.get(tenant).map_or(0, |tenant| tenant.routed.total(minute))
+    /// The routed samples with a timestamp in this minute that all nodes have stored, as far as this one knows. Leaves
+    /// out those of the request with this fingerprint.
+    pub fn routed_samples(&self, tenant: &TenantId, minute: i64, fingerprint: u32) -> u64 {
+        self.0.lock().tenants.get(tenant).map_or(0, |tenant| tenant.routed.of_other_requests(minute, fingerprint))
     }
 
-    /// Adds routed samples by minute, after [`WriteTable::record_stored`]. Forgets the minutes before `oldest_minute`.
-    pub fn record_routed(&self, tenant: &TenantId, by_minute: impl Iterator<Item = (i64, u64)>, oldest_minute: i64) {
+    /// Adds the routed samples of a request, after [`WriteTable::record_stored`].
+    pub fn record_routed(&self, tenant: &TenantId, by_minute: impl Iterator<Item = RoutedRequest>) {
+        let mut table = self.0.lock();
+        let Some(tenant) = table.tenants.get_mut(tenant) else { return };
         let now = Instant::now();
-        if let Some(tenant) = self.0.lock().tenants.get_mut(tenant) {
-            by_minute.for_each(|(minute, samples)| tenant.routed.add(minute, samples, now));
-            tenant.routed.forget_before(oldest_minute);
-        }
+        by_minute.for_each(|request| tenant.routed.add_own(request, now));
     }
 
-    /// Takes the routed samples of a tenant from the reports of the other nodes.
-    pub fn set_routed_elsewhere<'a>(&self, id: &TenantId, reports: impl Iterator<Item = &'a WriteReport>) {
-        if let Some(tenant) = self.0.lock().tenants.get_mut(id) {
-            tenant.routed.set_others(reports.filter_map(|report| Some(&report.get(id)?.routed_by_minute)));
+    /// Adds the routed samples of a tenant from the reports of other nodes.
+    pub fn add_routed_elsewhere<'a>(&self, id: &TenantId, reports: impl Iterator<Item = &'a WriteReport>) {
+        let mut table = self.0.lock();
+        let Some(tenant) = table.tenants.get_mut(id) else { return };
+        let now = Instant::now();
+        for request in reports.filter_map(|report| report.get(id)).flat_map(|writes| &writes.routed) {
+            tenant.routed.add(*request, now);
         }
     }
 
@@ -175,7 +178,7 @@ impl WriteTable {
                 lag: tenant.lag.values(now).into_iter().flatten().max(),
                 is_throttled: tenant.throttling(now).is_some(),
                 samples_per_second: tenant.samples.per_second(now),
-                routed_by_minute: tenant.routed.report(now),
+                routed: tenant.routed.report(now),
             };
             Some((id.clone(), writes))
         };
@@ -196,13 +199,14 @@ impl WriteTable {
         self.lock(now).tenants.iter().filter_map(|(id, tenant)| tenant.problem(file.name(id), now)).collect()
     }
 
-    /// Locks the table, and periodically removes idle rows.
+    /// Locks the table, and periodically removes idle rows and old counts.
     fn lock(&self, now: Instant) -> MutexGuard<'_, Table> {
         let mut table = self.0.lock();
         if table.expired_at.is_none_or(|at| now - at >= EXPIRY_INTERVAL) {
             table.tenants.retain(|_, tenant| {
                 tenant.rows.retain(|_, row| now - row.requested_at < IDLE_MAX);
                 tenant.rows.shrink_to(2 * tenant.rows.len());
+                tenant.routed.expire(now);
                 !tenant.rows.is_empty()
             });
             table.row_count = table.tenants.values().map(|tenant| tenant.rows.len()).sum();

@@ -9,13 +9,14 @@ mod split;
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use model::{TenantId, TimestampMs};
-use storage::{AppendError, RejectReason, SampleSource};
+use model::TimestampMs;
+use storage::{RejectReason, SampleSource};
 
 use crate::Distributor;
 use crate::tenancy::TenantState;
 use crate::write::{StoreOutcome, TenantWrite, WriteRejection};
 pub(crate) use rate::{RateAllowance, RateLimited};
+use split::TenantPart;
 
 /// Maximum number of tenants that one request writes to at once. Each takes a call to every replica of its groups.
 const CONCURRENT_PARTS_MAX: usize = 64;
@@ -29,9 +30,9 @@ impl Distributor {
         samples: &(impl SampleSource + Sync),
     ) -> Result<StoreOutcome, WriteRejection> {
         let file = self.tenancy.tenants.current();
-        let parts = split::split(samples, &sender.id, label, &file.routing).map_err(AppendError::Malformed)?;
+        let parts = split::split(samples, &sender.id, label, &file.routing)?;
         let states: Vec<Arc<TenantState>> = parts.iter().map(|part| self.states.get(&part.tenant)).collect();
-        let allowances = Vec::from_iter(parts.iter().map(|part| self.allowance(&part.tenant, write.now)));
+        let allowances = Vec::from_iter(parts.iter().map(|part| self.allowance(part, write.now)));
         let writes = parts
             .iter()
             .zip(&allowances)
@@ -69,10 +70,16 @@ impl Distributor {
     }
 
     /// `None` if the tenant has no rate limit.
-    fn allowance<'a>(&'a self, team: &'a TenantId, now: TimestampMs) -> Option<RateAllowance<'a>> {
+    fn allowance<'a>(&'a self, part: &'a TenantPart, now: TimestampMs) -> Option<RateAllowance<'a>> {
         let file = self.tenancy.tenants.current();
-        let max = self.tenancy.tenants.limits(team).max_samples_per_second?;
-        Some(RateAllowance::new(&self.tenancy.writes, team, file.name(team).to_owned(), max, self.accepted(now)))
+        let max = self.tenancy.tenants.limits(&part.tenant).max_samples_per_second?;
+        Some(RateAllowance::new(
+            &self.tenancy.writes,
+            part,
+            file.name(&part.tenant).to_owned(),
+            max,
+            self.accepted(now),
+        ))
     }
 }
 

@@ -105,6 +105,11 @@ fn a_pair_writes_for_all_teams_and_each_sees_only_its_series_metadata_and_usage(
     ensure!(platform.push(page)? == 204);
     ensure!(!shop.until("metadata", "Of the shop.")?.contains("Of the search."));
     ensure!(!search.until("metadata", "Of the search.")?.contains("Of the shop."));
+    ensure!(search.push("orders_total 3\n")? == 204);
+    search.until_value("orders_total", 3)?;
+    ensure!(!search.until("metadata", "Of the search.")?.contains("Of the shop."), "its own series is not routed");
+    ensure!(search.push("# HELP orders_total Its own.\norders_total{namespace=\"index\"} 1\n")? == 204);
+    ensure!(!search.until("metadata", "Its own.")?.contains("Of the shop."));
 
     let flood = String::from_iter((0..100).map(|n| format!("flood{{namespace=\"index\",n=\"{n}\"}} 1\n")));
     wait::until("the limit is in force", PATIENCE, || {

@@ -357,8 +357,9 @@ impl RawTenant {
     }
 
     fn add_routes(&self, id: &TenantId, at: TextPosition, routing: &mut Routing) -> Result<(), TextError> {
-        if self.tokens.iter().flatten().any(|token| token.route_by.is_some()) {
+        for label in self.tokens.iter().flatten().filter_map(|token| token.route_by.as_ref()) {
             routing.routers.insert(id.clone());
+            routing.labels.insert(label.text.clone());
         }
         for value in &self.route_values {
             if value.text.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use model::TenantId;
+use model::{Matcher, TenantId};
 
 use super::{PairLabels, TenantsFile};
 
@@ -14,6 +14,8 @@ pub struct Routing {
     pub(super) by_value: HashMap<Box<[u8]>, usize>,
     /// The tenants that have a token with `route_by`.
     pub(super) routers: BTreeSet<TenantId>,
+    /// The `route_by` of all tokens.
+    pub(super) labels: BTreeSet<String>,
     /// `route_rule_objects`
     pub(super) has_rule_objects: bool,
 }
@@ -28,6 +30,13 @@ impl Routing {
     #[inline]
     pub fn team_index(&self, value: &[u8]) -> Option<usize> {
         self.by_value.get(value).copied()
+    }
+
+    /// A selector for each label and value by which series are routed to `team`.
+    pub fn selectors_of(&self, team: &TenantId) -> Vec<Vec<Matcher>> {
+        let values = self.by_value.iter().filter(|(_, index)| self.teams[**index] == *team);
+        let values = values.map(|(value, _)| String::from_utf8_lossy(value));
+        values.flat_map(|value| self.labels.iter().map(move |label| vec![Matcher::equal(label, &value)])).collect()
     }
 }
 

@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 
 use model::{DurationMs, Labels, Metadata, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
-use sender_stats::WriteTable;
+use sender_stats::{RoutedRequest, WriteTable};
 use storage::{Appender, RejectReason, SampleSource};
+
+use super::split::TenantPart;
 
 const MINUTE: DurationMs = DurationMs::mins(1);
 
@@ -16,6 +18,7 @@ const MINUTE: DurationMs = DurationMs::mins(1);
 pub(crate) struct RateAllowance<'a> {
     table: &'a WriteTable,
     tenant: &'a TenantId,
+    fingerprint: u32,
     tenant_name: String,
     samples_per_second_max: u64,
     accepted: TimeRange,
@@ -34,12 +37,20 @@ struct MinuteAllowance {
 impl<'a> RateAllowance<'a> {
     pub(super) fn new(
         table: &'a WriteTable,
-        tenant: &'a TenantId,
+        part: &'a TenantPart,
         tenant_name: String,
         samples_per_second_max: u64,
         accepted: TimeRange,
     ) -> RateAllowance<'a> {
-        RateAllowance { table, tenant, tenant_name, samples_per_second_max, accepted, minutes: Mutex::default() }
+        RateAllowance {
+            table,
+            tenant: &part.tenant,
+            fingerprint: part.fingerprint(),
+            tenant_name,
+            samples_per_second_max,
+            accepted,
+            minutes: Mutex::default(),
+        }
     }
 
     /// Counts the samples that have passed, but no more than were stored: other limits may have rejected some.
@@ -48,9 +59,13 @@ impl<'a> RateAllowance<'a> {
         let counts = minutes.iter().map(|(minute, allowance)| {
             let count = allowance.passed.min(stored_samples);
             stored_samples -= count;
-            (*minute, count)
+            RoutedRequest {
+                minute: *minute,
+                fingerprint: self.fingerprint,
+                samples: count.try_into().unwrap_or(u32::MAX),
+            }
         });
-        self.table.record_routed(self.tenant, counts, self.accepted.mint.0.div_euclid(MINUTE.0));
+        self.table.record_routed(self.tenant, counts);
     }
 }
 
@@ -89,14 +104,15 @@ struct Limiter<'a, A> {
 impl<A: Appender> Limiter<'_, A> {
     #[inline]
     fn admit(&mut self, id: SeriesId, at: i64) -> bool {
-        let RateAllowance { table, tenant, tenant_name, samples_per_second_max, accepted, .. } = self.allowance;
+        let RateAllowance { table, tenant, fingerprint, tenant_name, samples_per_second_max, accepted, .. } =
+            self.allowance;
         // The writer rejects it for its time.
         if !accepted.contains(TimestampMs(at)) {
             return true;
         }
         let minute = self.minutes.entry(at.div_euclid(MINUTE.0)).or_insert_with_key(|minute| {
-            let available =
-                samples_per_second_max.saturating_mul(60).saturating_sub(table.routed_samples(tenant, *minute));
+            let used = table.routed_samples(tenant, *minute, *fingerprint);
+            let available = samples_per_second_max.saturating_mul(60).saturating_sub(used);
             MinuteAllowance { available, left_in_walk: available, passed: 0 }
         });
         if minute.left_in_walk > 0 {

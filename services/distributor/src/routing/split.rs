@@ -3,8 +3,9 @@
 use std::ops::Range;
 
 use model::{Labels, Metadata, PackedLabels, SampleValue, SeriesId, TenantId, TimestampMs};
-use storage::{Appender, RejectReason, SampleSource};
+use storage::{AppendError, Appender, RejectReason, SampleSource};
 use tenants::Routing;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// What a request has for one tenant, in its order.
 pub(super) struct TenantPart {
@@ -35,7 +36,7 @@ pub(super) fn split(
     own: &TenantId,
     label: &str,
     routing: &Routing,
-) -> Result<Vec<TenantPart>, String> {
+) -> Result<Vec<TenantPart>, AppendError> {
     let mut splitter = Splitter {
         routing,
         label,
@@ -48,7 +49,7 @@ pub(super) fn split(
         packed: Vec::new(),
         was_held: source.was_held(),
     };
-    source.walk(&mut splitter)?;
+    source.walk(&mut splitter).map_err(AppendError::Malformed)?;
     Ok(splitter.parts)
 }
 
@@ -171,6 +172,18 @@ impl Appender for Splitter<'_> {
             Some(Item::Rejected(last)) if last.0 == reason => last.1 += sample_count,
             _ => items.push(Item::Rejected(Box::new((reason, sample_count, example())))),
         }
+    }
+}
+
+impl TenantPart {
+    /// Identifies the series and timestamps, so that every node recognises a request that is sent again. Start zeros are
+    /// left out, because they depend on what a node has seen.
+    pub(super) fn fingerprint(&self) -> u32 {
+        let add = |hash, item: &Item| match item {
+            Item::Float(at, _) | Item::Histogram(at, _) => xxh3_64_with_seed(&at.to_le_bytes(), hash),
+            _ => hash,
+        };
+        self.items.iter().fold(xxh3_64_with_seed(&self.labels, 0), add) as u32
     }
 }
 

@@ -100,8 +100,31 @@ async fn a_tenant_gets_exactly_its_rate_however_its_requests_are_spread() {
             assert_eq!(push(node, &[earlier, lines("m", "shop", count, at)]).await, (204, String::new()));
         }
         let reports = [&nodes[0], &nodes[1]].map(|node| node.tenancy.writes.report());
-        nodes[2].tenancy.writes.set_routed_elsewhere(&team, reports.iter());
+        nodes[2].tenancy.writes.add_routed_elsewhere(&team, reports.iter());
         assert_eq!(push(&nodes[2], &[lines("more", "shop", 1, at)]).await.0, 400, "{spread:?}");
         assert_eq!(push(&nodes[2], &[lines("more", "shop", 57, at - DurationMs::mins(1))]).await.0, 204);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_is_stored_and_sent_again_counts_once_on_every_node() {
+    let team = TenantId::new("a").unwrap();
+    let at = clock::now();
+    let nodes = [(); 3].map(|()| distributor());
+    let exchange = || {
+        let reports = nodes.each_ref().map(|node| node.tenancy.writes.report());
+        nodes.iter().for_each(|node| node.tenancy.writes.add_routed_elsewhere(&team, reports.iter()));
+    };
+    for metric in ["first", "second", "third"] {
+        let request = [lines(metric, "shop", 20, at)];
+        for (node, has_reports) in [(0, false), (0, false), (1, false), (2, true), (0, true)] {
+            if has_reports {
+                exchange();
+            }
+            assert_eq!(push(&nodes[node], &request).await, (204, String::new()), "{metric} on {node}");
+        }
+    }
+    for node in &nodes {
+        assert_eq!(push(node, &[lines("more", "shop", 1, at)]).await.0, 400);
     }
 }

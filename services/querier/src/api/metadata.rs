@@ -13,7 +13,7 @@ const RECENT: DurationMs = DurationMs::hours(3);
 
 pub(super) type Families = BTreeMap<String, Vec<Metadata>>;
 
-/// The tenant's own metadata, and that of its routers for the metrics that it has.
+/// The tenant's own metadata, and that of its routers for the other metrics of which it has routed series.
 pub(super) async fn of_tenant(
     api: &Api,
     source: &dyn MetadataSource,
@@ -22,13 +22,15 @@ pub(super) async fn of_tenant(
     missing: &Missing,
 ) -> Families {
     let mut all = source.metadata(tenant, family, missing).await;
-    let routers = Vec::from_iter(api.evaluator.tenants().current().routers_of(tenant).cloned());
+    let file = api.evaluator.tenants().current();
+    let routers = Vec::from_iter(file.routers_of(tenant));
     if routers.is_empty() {
         return all;
     }
     let now = process::clock::now();
     let range = TimeRange::new(now - RECENT, now + RECENT);
-    let query = LabelQuery { tenant: tenant.clone(), range, matcher_sets: Vec::new(), limit: None };
+    let query =
+        LabelQuery { tenant: tenant.clone(), range, matcher_sets: file.routing.selectors_of(tenant), limit: None };
     let names: HashSet<String> = match api.evaluator.store().label_values(METRIC_NAME, query).await {
         Ok(found) => {
             missing.add_all(&found.missing);
@@ -39,15 +41,17 @@ pub(super) async fn of_tenant(
             return all;
         }
     };
+    let mut of_routers = Families::new();
     for router in routers {
-        let mut routed = source.metadata(&router, family, missing).await;
+        let mut routed = source.metadata(router, family, missing).await;
         routed.retain(|family, found| {
             let mut suffixes = found.iter().flat_map(|metadata| suffixes(metadata.metric_type));
             names.contains(family) || suffixes.any(|suffix| names.contains(&format!("{family}{suffix}")))
         });
-        merge(&mut all, routed);
+        merge(&mut of_routers, routed);
     }
-    all
+    of_routers.append(&mut all);
+    of_routers
 }
 
 /// What the names of a family's series may have after the name of the family.
