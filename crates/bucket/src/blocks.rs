@@ -27,7 +27,7 @@ use crate::remote::{is_absent, is_transient};
 use crate::stream::merged;
 use crate::{
     BlockReaders, Bucket, DeletionsByCluster, Error, ForeignFolders, ImportOwner, OnFailure, OtherDeletions,
-    imported_block, stream_block,
+    imported_block, stream_block, stream_blocks,
 };
 
 /// Number of blocks that are read concurrently: enough to keep a disk or an object store busy.
@@ -384,15 +384,39 @@ impl Blocks {
         }
     }
 
-    /// The series of one block. If it cannot be opened, the stream is empty and `missing` names it.
-    fn stream(&self, meta: Arc<BlockMeta>, request: SelectRequest, missing: &Missing) -> BoxStream<'static, Item> {
-        let this = self.clone();
-        let readers = self.0.readers.clone();
-        let failing = meta.clone();
-        let failed: OnFailure = Arc::new(move |e| this.failed(&failing, e));
-        if let Some(block) = self.opened(meta.ulid) {
-            return stream_block(block, request, readers, failed);
+    /// The merged series of blocks.
+    fn stream(
+        &self,
+        metas: Vec<Arc<BlockMeta>>,
+        request: &SelectRequest,
+        missing: &Missing,
+    ) -> BoxStream<'static, Item> {
+        let mut streams = Vec::new();
+        let mut open = Vec::new();
+        for meta in metas {
+            match self.opened(meta.ulid) {
+                Some(block) => open.push((block, self.on_failure(meta))),
+                None => streams.push(self.open_and_stream(meta, request.clone(), missing)),
+            }
         }
+        streams.extend(stream_blocks(open, request, &self.0.readers));
+        merged(streams)
+    }
+
+    fn on_failure(&self, meta: Arc<BlockMeta>) -> OnFailure {
+        let this = self.clone();
+        Arc::new(move |e| this.failed(&meta, e))
+    }
+
+    /// The series of one block. If it cannot be opened, the stream is empty and `missing` names it.
+    fn open_and_stream(
+        &self,
+        meta: Arc<BlockMeta>,
+        request: SelectRequest,
+        missing: &Missing,
+    ) -> BoxStream<'static, Item> {
+        let readers = self.0.readers.clone();
+        let failed = self.on_failure(meta.clone());
         let this = self.clone();
         let missing = missing.clone();
         let counted = readers.expect_stream();
@@ -476,8 +500,7 @@ impl Queryable for Blocks {
         // missing.
         let missing = self.unread_and_foreign(&request.tenant, request.range);
         let wanted = self.to_read(&request.tenant, request.range);
-        let streams = wanted.into_iter().map(|meta| self.stream(meta, request.clone(), &missing)).collect();
-        Selection::new(merged(streams), missing)
+        Selection::new(self.stream(wanted, &request, &missing), missing)
     }
 
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
@@ -513,6 +536,6 @@ impl ImportedBlocks for Blocks {
 
     fn select_blocks(&self, blocks: Vec<u128>, request: SelectRequest, missing: &Missing) -> BoxStream<'static, Item> {
         let metas = blocks.into_iter().filter_map(|block| self.0.known.read().meta(Ulid(block)));
-        merged(metas.map(|meta| self.stream(meta, request.clone(), missing)).collect())
+        self.stream(metas.collect(), &request, missing)
     }
 }

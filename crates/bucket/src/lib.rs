@@ -108,7 +108,7 @@ pub use sizes::{note_prometheus_bytes, prometheus_bytes};
 pub use sql_view::{SqlView, SqlViewError};
 pub use state::{ClusterState, StateVersions, StoredDeletion, StoredRuleGroup};
 pub use store::{Bucket, BucketTenancy, Error, RETRY_INTERVAL};
-pub use stream::{BlockReaders, OnFailure, merged, stream_block};
+pub use stream::{BlockReaders, OnFailure, merged, stream_block, stream_blocks};
 pub use superseded::{sources, substitutes, superseded};
 pub use survey::{BlockObjects, ListedBlock};
 pub use threads::side_by_side;

@@ -1,4 +1,4 @@
-//! Streams the series of one block, with one batch read ahead.
+//! Streams the series of blocks, with one batch of each read ahead.
 //!
 //! A read never blocks a thread until its batch is consumed: a merge needs the first series of all its blocks before
 //! it returns any, and there may be more blocks than threads. For the same reason no stream holds a resource that
@@ -29,10 +29,12 @@ const BATCHES_PER_STREAM: usize = 5;
 /// With smaller batches, thousands of streams would take a request for each series.
 const BATCH_BYTES_MIN: usize = 64 << 10;
 
-/// A read of a mapped block is repeated on the calling thread if at most this many series match, and their chunks have
-/// at most this size.
+/// A read is small if at most this many series match, and their chunks have at most this size. Waking a thread costs more
+/// than repeating it.
 const SMALL_READ_SERIES_MAX: usize = 128;
 const SMALL_READ_BYTES_MAX: usize = 256 << 10;
+/// Maximum number of small reads in one job. If the page cache has evicted their bytes, they wait for the bucket in turn.
+const READS_PER_JOB_MAX: usize = 16;
 
 /// Limits that all streams of a process share.
 pub struct BlockReaders {
@@ -40,7 +42,7 @@ pub struct BlockReaders {
     /// Each stream holds a clone, so the reference count gives the number of streams.
     streams: Arc<()>,
     bytes: Option<BytesRead>,
-    /// Small reads of mapped blocks.
+    /// Small reads of blocks that are mapped or have a page cache.
     recent: Arc<RecentReads>,
 }
 
@@ -68,9 +70,14 @@ impl BlockReaders {
 
     /// Runs `work` on one of the threads. It is not started if the receiver is dropped before.
     pub fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
-        match self.bytes.clone() {
-            Some(bytes) => self.threads.run(move || bytes.count(work)),
-            None => self.threads.run(work),
+        self.threads.run(self.counted(work))
+    }
+
+    fn counted<T, F: FnOnce() -> T>(&self, work: F) -> impl FnOnce() -> T + use<T, F> {
+        let bytes = self.bytes.clone();
+        move || match bytes {
+            Some(bytes) => bytes.count(work),
+            None => work(),
         }
     }
 
@@ -97,30 +104,23 @@ struct BlockRead {
 }
 
 impl BlockRead {
-    /// Starts to read the first batch. `known` is the result of [`known_small`].
-    fn begin(&self, request: SelectRequest, known: Option<MatchedSeries>) -> oneshot::Receiver<Step> {
+    /// Returns the work of reading the first batch. `known` is the result of [`known_small`].
+    fn first_step(&self, request: SelectRequest, known: Option<MatchedSeries>) -> impl FnOnce() -> Step + use<> {
         let block = self.block.clone();
         let readers = self.readers.clone();
         let failed = self.failed.clone();
-        let is_here = known.is_some();
-        let read = move || {
+        move || {
             let matched = known.map_or_else(|| block.find_matching(&request), Ok).map_err(|e| failed(e))?;
             let step = next_step(&block, &readers, matched).map_err(|e| failed(e))?;
             let is_small = |(batch, matched): &(SeriesBatch, MatchedSeries)| {
                 let bytes: usize = batch.iter().flat_map(|series| &series.chunks).map(Chunk::effort_bytes).sum();
                 matched.is_at_end() && bytes <= SMALL_READ_BYTES_MAX
             };
-            if block.is_mapped() && step.as_ref().is_none_or(is_small) {
+            if (block.is_mapped() || block.has_page_cache()) && step.as_ref().is_none_or(is_small) {
                 readers.recent.note(block.meta().ulid.0, &request, Instant::now());
             }
             Ok(step)
-        };
-        if !is_here {
-            return self.readers.run(read);
         }
-        let (sender, receiver) = oneshot::channel();
-        drop(sender.send(read()));
-        receiver
     }
 
     /// Starts to read the next batch on a thread that may block.
@@ -141,9 +141,9 @@ fn next_step(
     Ok(block.next_batch(&mut matched)?.map(|batch| (batch, matched)))
 }
 
-/// The series of a small read that was done a moment ago. They can be read on the calling thread.
+/// The series of a small read that was done a moment ago, so that its bytes are in memory or in the page cache.
 fn known_small(block: &Block, request: &SelectRequest, readers: &BlockReaders, now: Instant) -> Option<MatchedSeries> {
-    let is_recent = block.is_mapped() && readers.recent.has(block.meta().ulid.0, request, now);
+    let is_recent = readers.recent.has(block.meta().ulid.0, request, now);
     let matched = is_recent.then(|| block.known_matching(request))??;
     (matched.series_count() <= SMALL_READ_SERIES_MAX).then_some(matched)
 }
@@ -155,17 +155,60 @@ pub fn stream_block(
     readers: Arc<BlockReaders>,
     failed: OnFailure,
 ) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
-    let request = request.narrowed(|_| block.has_only_plain_floats());
+    merged(stream_blocks([(block, failed)], &request, &readers))
+}
+
+/// A stream for each block, with the handler of its read errors. Small reads that were done a moment ago are repeated on
+/// the calling thread if their block is mapped. Otherwise they share jobs.
+pub fn stream_blocks(
+    blocks: impl IntoIterator<Item = (Arc<Block>, OnFailure)>,
+    request: &SelectRequest,
+    readers: &Arc<BlockReaders>,
+) -> Vec<BoxStream<'static, Result<SeriesBatch, SelectError>>> {
     let now = Instant::now();
-    let known = known_small(&block, &request, &readers, now);
-    if known.is_none() && block.lacks(&request.matchers) {
-        return futures::stream::empty().boxed();
+    let mut streams = Vec::new();
+    let mut cached_reads = Vec::new();
+    for (block, failed) in blocks {
+        let request = request.clone().narrowed(|_| block.has_only_plain_floats());
+        let known = known_small(&block, &request, readers, now);
+        if known.is_none() && block.lacks(&request.matchers) {
+            continue;
+        }
+        if request.samples.windows().is_some() {
+            block.retry_skeletons(now);
+        }
+        let is_known = known.is_some();
+        let reading =
+            BlockRead { block, _stream: readers.expect_stream(), readers: readers.clone(), failed, _finished: None };
+        let read = reading.first_step(request, known);
+        let first = if is_known {
+            let (sender, receiver) = oneshot::channel();
+            if reading.block.is_mapped() {
+                drop(sender.send(readers.counted(read)()));
+            } else {
+                cached_reads.push((read, sender));
+            }
+            receiver
+        } else {
+            readers.run(read)
+        };
+        streams.push(batches(reading, first));
     }
-    if request.samples.windows().is_some() {
-        block.retry_skeletons(now);
+    while !cached_reads.is_empty() {
+        let of_job = cached_reads.split_off(cached_reads.len().saturating_sub(READS_PER_JOB_MAX));
+        readers.threads.spawn(readers.counted(move || {
+            let steps =
+                Vec::from_iter(of_job.into_iter().filter(|(_, to)| !to.is_closed()).map(|(read, to)| (read(), to)));
+            // Sent together, so that they wake the merge once.
+            for (step, to) in steps {
+                drop(to.send(step));
+            }
+        }));
     }
-    let reading = BlockRead { block, _stream: readers.expect_stream(), readers, failed, _finished: None };
-    let first = reading.begin(request, known);
+    streams
+}
+
+fn batches(reading: BlockRead, first: oneshot::Receiver<Step>) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
     futures::stream::unfold((reading, Some(first)), |(reading, step)| async move {
         match step?.await {
             // After the last batch, do not start another read that would find nothing.

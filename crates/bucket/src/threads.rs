@@ -60,12 +60,17 @@ impl ReaderThreads {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
         let (sender, receiver) = oneshot::channel();
-        let mut queue = self.queue.lock();
-        queue.jobs.push_back(Box::new(move || {
+        self.spawn(move || {
             if !sender.is_closed() {
                 drop(sender.send(work()));
             }
-        }));
+        });
+        receiver
+    }
+
+    pub(crate) fn spawn(self: &Arc<ReaderThreads>, job: impl FnOnce() + Send + 'static) {
+        let mut queue = self.queue.lock();
+        queue.jobs.push_back(Box::new(job));
         let needs_thread = queue.jobs.len() > queue.idle && queue.threads < self.max;
         queue.threads += usize::from(needs_thread);
         drop(queue);
@@ -75,7 +80,6 @@ impl ReaderThreads {
         } else {
             self.wake.notify_one();
         }
-        receiver
     }
 
     fn work(&self) {

@@ -18,6 +18,7 @@ use storage::{Revision, RevisionRequest, SeenBlocks};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::block_lists::SharedBlockLists;
 use crate::gather::gather;
 use crate::imports::RecentBlocks;
 use crate::placement::KnownOutlines;
@@ -121,6 +122,7 @@ pub(crate) struct FanoutState {
     /// Counts divided selections, to spread their tasks evenly over the replicas of a group.
     pub(crate) task_turn: AtomicUsize,
     pub(crate) recent_blocks: RecentBlocks,
+    pub(crate) block_lists: SharedBlockLists,
     pub(crate) small: SmallSelections,
     /// Blocks that groups have written. Reads without a listing get them from manifests.
     pub(crate) seen_written: SeenBlocks,
@@ -160,6 +162,7 @@ impl Cluster {
             outlines: KnownOutlines::default(),
             task_turn: AtomicUsize::new(0),
             recent_blocks,
+            block_lists: SharedBlockLists::default(),
             small: SmallSelections::new(),
             seen_written: SeenBlocks::default(),
             seen_imported: SeenBlocks::default(),
@@ -235,11 +238,14 @@ pub(crate) fn is_down(map: &ClusterMap, node: &NodeId) -> bool {
 impl FanoutState {
     /// Whether a listing of the bucket can be taken as complete.
     pub(crate) fn is_recent(&self, index: &role_api::TenantBlockIndex) -> bool {
-        let is_after = |at: TimestampMs| index.age <= ((self.clock)() - at).max(DurationMs::ZERO).to_std();
-        index.age <= self.timing.index_age_max && self.map().taken_over_at().is_none_or(is_after)
+        self.is_recent_age(index.age)
     }
 
-    /// The newest map.
+    pub(crate) fn is_recent_age(&self, age: Duration) -> bool {
+        let is_after = |at: TimestampMs| age <= ((self.clock)() - at).max(DurationMs::ZERO).to_std();
+        age <= self.timing.index_age_max && self.map().taken_over_at().is_none_or(is_after)
+    }
+
     /// `None` during an upgrade from 0.9: its replicas ignore a cut, and would disagree with their peers.
     pub(crate) fn cut_time(&self) -> Option<TimestampMs> {
         let map = self.map();
@@ -248,6 +254,7 @@ impl FanoutState {
         (!versions.any(|version| version.as_str().starts_with("0.9."))).then(|| (self.clock)())
     }
 
+    /// The newest map.
     pub(crate) fn map(&self) -> Arc<ClusterMap> {
         self.map.borrow().clone()
     }

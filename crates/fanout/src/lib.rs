@@ -16,6 +16,7 @@
 //! This crate holds no data and starts no task. Dropping a result cancels all its requests.
 
 mod barrier;
+mod block_lists;
 mod busy;
 mod cardinality;
 mod closed_time;

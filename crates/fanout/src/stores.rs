@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tracing::debug;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::block_lists::{SharedBlockList, SharedBlockLists};
 use crate::cluster::{FanoutState, is_down};
 use crate::placement::{BlockPlacement, Outlines, place};
 use crate::request::FanoutRequest;
@@ -166,15 +167,43 @@ impl StoreClients {
         tenant: &TenantId,
         range: TimeRange,
     ) -> Option<TenantBlockIndex> {
-        let call = |node: &NodeId, store: &dyn Store| shared.measured(node, store.index(tenant.clone(), range));
-        let is_recent = |index: &TenantBlockIndex| shared.is_recent(index);
-        let index =
-            self.first(shared, tenant.as_str().as_bytes(), call, is_recent).await.map_or_else(|old| old, Some)?;
+        let map_version = shared.map().version();
+        let list = match shared
+            .block_lists
+            .get(tenant, range, map_version)
+            .filter(|list| shared.is_recent_age(list.age()))
+        {
+            Some(list) => list,
+            None => {
+                let requested_at = Instant::now();
+                let range = SharedBlockLists::widen(range);
+                let index = self.request_index(shared, tenant, range).await?;
+                let list =
+                    Arc::new(SharedBlockList { index, range, map_version, requested_at, received_at: Instant::now() });
+                shared.block_lists.insert(tenant, list.clone());
+                list
+            }
+        };
+        let index = match list.within(range) {
+            Some(index) => index,
+            None => self.request_index(shared, tenant, range).await?,
+        };
         for (seen, is_written) in [(&shared.seen_written, true), (&shared.seen_imported, false)] {
             let entries = index.entries.iter().filter(|entry| entry.origin.is_some() == is_written);
             seen.note(tenant, range, entries.map(|entry| (entry.block, entry.range)));
         }
         Some(index)
+    }
+
+    async fn request_index(
+        &self,
+        shared: &FanoutState,
+        tenant: &TenantId,
+        range: TimeRange,
+    ) -> Option<TenantBlockIndex> {
+        let call = |node: &NodeId, store: &dyn Store| shared.measured(node, store.index(tenant.clone(), range));
+        let is_recent = |index: &TenantBlockIndex| shared.is_recent(index);
+        self.first(shared, tenant.as_str().as_bytes(), call, is_recent).await.map_or_else(|old| old, Some)
     }
 }
 
@@ -292,6 +321,9 @@ pub(crate) async fn read_blocks<Q: FanoutRequest>(
                 requests.hedge();
             }
         }
+    }
+    if !requests.wanted.is_empty() {
+        shared.block_lists.forget(request.tenant());
     }
     ServedBlocks { parts, unserved: requests.wanted.into_keys().collect() }
 }

@@ -2,6 +2,7 @@
 //! reported as missing.
 
 mod barrier;
+mod block_lists;
 mod down;
 mod dropped;
 mod fake_cluster;

@@ -1,12 +1,17 @@
 //! Information about blocks that the cluster's own ingesters have not written: imported and foreign blocks.
 
 use std::fmt;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use model::{TenantId, TimeRange, TimestampMs};
 
 use crate::{Missing, SelectError, SelectRequest, SeriesBatch};
+
+/// How long the queries of a node share one block list. So after one node has returned the samples of a new block,
+/// another may lack them for this long.
+pub const BLOCK_LIST_SHARED_FOR: Duration = Duration::from_secs(2);
 
 /// A block with samples that were imported or backfilled. Deletions from before that do not apply to it.
 #[derive(Clone, Debug, PartialEq, Eq)]

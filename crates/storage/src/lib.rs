@@ -28,7 +28,7 @@ mod windows;
 
 pub use append::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection};
 pub use appender::{Appender, SampleSource};
-pub use blocks::{ForeignBlocks, ForeignCause, ImportedBlock, ImportedBlocks};
+pub use blocks::{BLOCK_LIST_SHARED_FOR, ForeignBlocks, ForeignCause, ImportedBlock, ImportedBlocks};
 pub use cause::chain;
 pub use merge::{SeriesMerge, SourceError};
 pub use missing::Missing;

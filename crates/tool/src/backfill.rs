@@ -184,6 +184,9 @@ impl OnlineBackfill {
             }
             progress.advance(1, 1);
         }
+        if !probes.is_empty() {
+            std::thread::sleep(storage::BLOCK_LIST_SHARED_FOR);
+        }
         Ok(())
     }
 }

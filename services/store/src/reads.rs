@@ -51,6 +51,10 @@ impl RangeRead for CountedFile {
         ranges.iter().for_each(|range| self.count(range.end - range.start));
         self.inner.read_many(ranges)
     }
+
+    fn is_mapped(&self) -> bool {
+        self.inner.is_mapped()
+    }
 }
 
 impl CountedFile {

@@ -6,17 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use block::{Block, ReadError};
-use bucket::{BlockReaders, Bucket, Manifest, OnFailure, merged, stream_block};
+use bucket::{BlockReaders, Bucket, Manifest, OnFailure, merged, stream_blocks};
 use cluster::ClusterMap;
 use futures::FutureExt;
-use futures::stream::BoxStream;
 use model::{TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use replication::manifest::BlockName;
 use role_api::{
     BlockOutline, LabelRequest, ManifestReply, RpcError, RpcFuture, Store, StoreLabels, StoreSeries, TenantBlockIndex,
 };
-use storage::{PartitionSet, SelectError, SelectRequest, SeriesBatch};
+use storage::{PartitionSet, SelectError, SelectRequest};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{info, warn};
 use ulid::Ulid;
@@ -183,12 +182,10 @@ impl BlockStore {
         Ok((self.0.catalog.open_all(tenant, names).await, permit))
     }
 
-    /// The series of one block. A read error marks the block as unreadable.
-    fn stream(&self, block: Arc<Block>, request: SelectRequest) -> BoxStream<'static, Item> {
+    /// A read error marks the block as unreadable.
+    fn on_failure(&self, block: Arc<Block>) -> OnFailure {
         let this = self.clone();
-        let failing = block.clone();
-        let failed: OnFailure = Arc::new(move |e| this.failed(&failing, e));
-        stream_block(block, request, self.1.clone(), failed)
+        Arc::new(move |e| this.failed(&block, e))
     }
 
     fn failed(&self, block: &Block, e: ReadError) -> SelectError {
@@ -211,8 +208,6 @@ impl BlockStore {
     }
 }
 
-type Item = Result<SeriesBatch, SelectError>;
-
 fn names(opened: &OpenBlocks) -> Vec<BlockName> {
     opened.serving.iter().flat_map(|serving| &serving.names).chain(&opened.deleted).map(|ulid| ulid.0).collect()
 }
@@ -223,9 +218,9 @@ impl Store for BlockStore {
         async move {
             let (opened, _permit) = this.open(&request.tenant, blocks).await?;
             let served = names(&opened);
-            let streams =
-                opened.serving.into_iter().map(|serving| this.stream(serving.block, request.clone())).collect();
-            Ok(StoreSeries { served, series: merged(streams) })
+            let blocks =
+                opened.serving.into_iter().map(|serving| (serving.block.clone(), this.on_failure(serving.block)));
+            Ok(StoreSeries { served, series: merged(stream_blocks(blocks, &request, &this.1)) })
         }
         .boxed()
     }

@@ -264,7 +264,12 @@ impl Run<'_> {
             self.destination.fail(&failure, &progress);
         }
         drop(progress);
-        Ok(self.destination.confirm_all()?)
+        let has_uploads = self.destination.first_unconfirmed().is_some();
+        self.destination.confirm_all()?;
+        if has_uploads {
+            std::thread::sleep(storage::BLOCK_LIST_SHARED_FOR);
+        }
+        Ok(())
     }
 }
 

@@ -121,6 +121,11 @@ impl Block {
         self.index.is_mapped()
     }
 
+    /// Whether the block is read through a page cache.
+    pub fn has_page_cache(&self) -> bool {
+        self.source.has_cache()
+    }
+
     /// Finds the series that satisfy the matchers, whether they have samples in the range or not.
     pub fn find_matching(&self, request: &SelectRequest) -> Result<MatchedSeries, ReadError> {
         if let Some(known) = self.known_matching(request) {

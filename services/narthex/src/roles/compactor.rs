@@ -156,7 +156,10 @@ pub(super) fn add(node: &mut RunningNode, flags: &CompactorFlags) -> anyhow::Res
         control_plane: Box::new(node.mode.clone()),
         complete_before,
         wall_clock: node.process.clock.clone(),
-        spreads_within: node.mode.member().map_or(std::time::Duration::ZERO, |_| 2 * node.process.timers.upkeep),
+        spreads_within: node
+            .mode
+            .member()
+            .map_or(std::time::Duration::ZERO, |_| 2 * node.process.timers.upkeep + storage::BLOCK_LIST_SHARED_FOR),
     };
     let backups = flags.backup.routes(backup_source, tenants.clone(), retention.clone(), &node.process);
     let mut routes = uploads.merge(backups).merge(progress.routes());
