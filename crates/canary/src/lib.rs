@@ -19,6 +19,6 @@ pub use account::{RequestOutcome, WriteAccount, WriteRecord};
 pub use classes::{Classifier, PassScope, PassSummary};
 pub use error::RequestError;
 pub use plan::{METRIC, SeriesKey, WritePlan};
-pub use response::{InstantResponse, QUERY_HEADERS, query_form, reports_loss};
+pub use response::{InstantResponse, QUERY_HEADERS, query_form};
 pub use run::{Canary, Options, ServerUrls};
 pub use verdict::{CanaryCounts, CanaryVerdict, DowntimeTracker};

@@ -15,14 +15,6 @@ pub fn query_form(query: &str, at_ms: i64) -> String {
     format!("query={query}&time={}.{:03}&nocache=1&partial_response=true", at_ms / 1000, at_ms % 1000)
 }
 
-/// Narthex' warnings about permanent data loss have one of these phrases. The query API has no field for it.
-const LOSS_PHRASES: [&str; 2] = [" were lost", " are lost"];
-
-/// Whether a query warning reports permanent data loss. The tests of the server's warnings call this.
-pub fn reports_loss(warning: &str) -> bool {
-    LOSS_PHRASES.iter().any(|phrase| warning.contains(phrase))
-}
-
 #[derive(Deserialize)]
 pub struct InstantResponse {
     status: String,
@@ -35,6 +27,9 @@ pub struct InstantResponse {
     /// VictoriaMetrics sets this instead of a warning.
     #[serde(default, rename = "isPartial")]
     is_partial: bool,
+    /// Narthex sets this if no later response will have the data that the warnings name.
+    #[serde(default, rename = "missingIsPermanent")]
+    missing_is_permanent: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -61,9 +56,9 @@ impl InstantResponse {
         self.warnings.first().cloned().or_else(|| self.is_partial.then(|| "the answer is partial".to_owned()))
     }
 
-    /// Whether missing samples will not return: the response is complete, or warns only of permanent loss.
-    pub(crate) fn is_final(&self) -> bool {
-        !self.is_partial && self.warnings.iter().all(|warning| reports_loss(warning))
+    /// Whether missing samples will not return: the response is complete, or says that what it lacks is permanent.
+    pub fn is_final(&self) -> bool {
+        !self.is_partial && (self.warnings.is_empty() || self.missing_is_permanent)
     }
 
     /// Gives the samples of `(start, end]` to the classifier.

@@ -361,7 +361,10 @@ fn answers_always_name_corrupt_samples() -> Result<()> {
             let response = server.client.get(&format!("/api/v1/{path}"))?;
             let text = String::from_utf8_lossy(&response.body).into_owned();
             ensure!(text.contains("were lost when the log was damaged"), "{start}: {path}: {text}");
-            ensure!(canary::reports_loss(&text), "{text}");
+            if path.starts_with("query") {
+                let parsed = canary::InstantResponse::parse(text.as_bytes());
+                ensure!(parsed.is_ok_and(|response| response.is_final()), "{start}: {text}");
+            }
         }
         server.stop()?;
     }

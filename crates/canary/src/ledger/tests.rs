@@ -8,7 +8,8 @@ use crate::DowntimeTracker;
 
 const START_MS: i64 = 130_000_000 * WINDOW_MS;
 const GRACE_MS: i64 = 60_000;
-const LOSS: &str = "group 0: samples may be missing: acknowledged samples were lost";
+/// A response with only this warning has `missingIsPermanent`.
+const LOSS: &str = "a recorded gap";
 const OUTAGE: &str = "group 1: samples may be missing: no quorum of its replicas answered";
 
 fn write(ledger: &mut SampleLedger, second: i64, outcome: RequestOutcome) {
@@ -40,7 +41,10 @@ fn respond(
 ) -> [u64; 4] {
     let plan = &window.plan;
     let response = |result: Value| {
-        let response = json!({"status": "success", "data": {"result": result}, "warnings": warnings});
+        let mut response = json!({"status": "success", "data": {"result": result}, "warnings": warnings});
+        if matches!(warnings, [LOSS]) {
+            response["missingIsPermanent"] = Value::Bool(true);
+        }
         InstantResponse::parse(response.to_string().as_bytes()).unwrap()
     };
     let series = plan.series_of(0).map(|key| {
@@ -198,9 +202,7 @@ fn the_counts_match_a_model_server_that_loses_warns_and_recovers() {
 }
 
 #[test]
-fn of_the_queriers_warnings_only_a_hole_reports_loss() {
-    use fanout::MissingReason::{Block, Hole, Index, Manifest, Map, OutdatedMap, Placement, Replicas};
-    for reason in [Replicas, Manifest, Block(1), Index, Hole, Map, OutdatedMap, Placement] {
-        assert_eq!(crate::reports_loss(&reason.to_string()), reason == Hole, "{reason}");
-    }
+fn without_the_field_no_wording_of_a_warning_makes_a_gap_a_loss() {
+    let warning = "group 1: samples may be missing: acknowledged samples were lost";
+    assert_eq!(read(&mut ledger(), 61, &[], &[], &[warning]), [0, 0, 0, 100]);
 }

@@ -2300,6 +2300,7 @@ components:
         status: {enum: [success]}
         warnings: {type: array, items: {type: string}}
         infos: {type: array, items: {type: string}}
+        missingIsPermanent: {type: boolean, description: Set if a query lacks data and a retry returns none of it.}
     Labels: {type: object, additionalProperties: {type: string}}
     Sample:
       description: Seconds since 1970, and the value.

@@ -184,6 +184,9 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
         put_stats(&mut tail, &timings, &result.stats, result.steps.as_ref().map(|steps| (steps, times)));
     }
     tail.push(b'}');
+    if !missing.is_empty() && missing.temporary().is_empty() {
+        tail.extend_from_slice(b",\"missingIsPermanent\":true");
+    }
     put_envelope_end(&mut tail, &warnings, &infos);
     Ok(ApiResponse::Result(Box::new(ResultJson::new(result.value, histograms, tail).holding(memory))))
 }

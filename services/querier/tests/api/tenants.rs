@@ -530,6 +530,20 @@ async fn a_query_that_lacks_data_fails_unless_partial_responses_are_chosen() {
 }
 
 #[tokio::test]
+async fn a_query_says_if_all_that_it_lacks_is_permanent() {
+    let stores = Arc::new(Stores::from_tenants(&[("a", &["m 1"])]));
+    let router = api(&stores, evaluator(&stores, 4), ApiOptions::default()).router();
+    for (tenants, expected) in [("a", None), ("holed", Some(true)), ("down", None), ("holed|lossy", None)] {
+        for route in ["query", "query_range"] {
+            let target = format!("{route}?query=m&time=0&start=0&end=9&step=9&partial_response=true");
+            let body = get(&router, tenants, &target).await;
+            assert_eq!(body["status"], "success", "{route} of {tenants}: {body}");
+            assert_eq!(body["missingIsPermanent"].as_bool(), expected, "{route} of {tenants}: {body}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn federation_has_no_warnings_and_so_fails_while_any_data_can_return() {
     let stores = Arc::new(Stores::default());
     let router = api(&stores, evaluator(&stores, 4), ApiOptions::default()).router();
