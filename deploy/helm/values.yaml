@@ -60,7 +60,7 @@ upgradeCheck:
   # Also renders the hook where the chart cannot look up live objects (helm template, Argo CD). It then runs before every sync.
   # Set it only once the cluster runs.
   withoutLookup: false
-  # Skips the restart check for one version of the pod templates, which risks an outage. A refused upgrade prints the value.
+  # Skips the restart check for one version of the pod templates, which risks an outage. A rejected upgrade prints the value.
   skipFor: ""
   # Includes scheduling and pulling the image. Keep it below Helm's --timeout.
   deadlineSeconds: 120
@@ -69,7 +69,7 @@ upgradeCheck:
   podAnnotations: {}
   resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {cpu: 500m, memory: 256Mi}}
 
-# Confirms that the ingesters that a lower replicas.ingester removes are drained. The refused upgrade prints the value.
+# Confirms that the ingesters that a lower replicas.ingester removes are drained. The rejected upgrade prints the value.
 confirmDrain: ""
 
 ## Storage

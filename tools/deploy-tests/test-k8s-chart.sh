@@ -132,7 +132,7 @@ upgrade() {
   say "a new rule and a rollback pass while a group is degraded"
   refused 'ingester-0 is down' helm_upgrade --set=resources.ruler.limits.memory=2Gi
   helm_upgrade --set="resources.ruler.limits.memory=2Gi,$(advised_value)"
-  refused 'upgrade is refused' helm_upgrade --set=resources.ruler.limits.memory=3Gi
+  refused 'upgrade is rejected' helm_upgrade --set=resources.ruler.limits.memory=3Gi
   repair
   k rollout status statefulset/ruler --timeout=180s >/dev/null
 

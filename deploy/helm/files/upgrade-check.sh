@@ -3,7 +3,7 @@
 # VOTERS is the StatefulSet of the Raft voters.
 exec 2>&1
 narthex --version >/dev/null || exit 1
-refuse() { echo "The upgrade is refused, and has changed nothing. $*"; exit 1; }
+refuse() { echo "The upgrade is rejected, and has changed nothing. $*"; exit 1; }
 
 if [ -n "$REMOVED" ]; then
   narthex admin check-removal --timeout=15s $REMOVED || refuse "Finish the drain, then retry."

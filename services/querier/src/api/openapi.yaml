@@ -642,7 +642,7 @@ paths:
                       time: {type: string, format: date-time}
                       error: {type: string, description: Why no sample was stored. Empty after success.}
                       writeRefusals:
-                        description: What storage refused of a write that this scrape shared with others.
+                        description: What storage rejected of a write that this scrape shared with others.
                         type: array
                         items: {type: string}
                       counts: {type: object, description: Lines by fate., additionalProperties: {type: integer}}
@@ -1232,13 +1232,13 @@ paths:
     post:
       operationId: cleanTombstones
       tags: [admin]
-      summary: Starts to remove deleted samples from blocks, and answers at once
+      summary: Starts to remove deleted samples from blocks, and responds at once
       description: Needs --web.enable-admin-api.
       responses: {"204": {description: Success.}, default: {$ref: "#/components/responses/Error"}}
     put:
       operationId: cleanTombstonesPut
       tags: [admin]
-      summary: Starts to remove deleted samples from blocks, and answers at once
+      summary: Starts to remove deleted samples from blocks, and responds at once
       description: Needs --web.enable-admin-api.
       responses: {"204": {description: Success.}, default: {$ref: "#/components/responses/Error"}}
   /api/v1/admin/tsdb/snapshot:
@@ -1322,13 +1322,13 @@ paths:
       operationId: reload
       tags: [admin]
       summary: Reloads the configuration
-      description: Needs --web.enable-lifecycle. In a cluster, the answer has a line of text for each other node.
+      description: Needs --web.enable-lifecycle. In a cluster, the response has a line of text for each other node.
       responses: {"200": {description: Success.}, default: {$ref: "#/components/responses/Error"}}
     put:
       operationId: reloadPut
       tags: [admin]
       summary: Reloads the configuration
-      description: Needs --web.enable-lifecycle. In a cluster, the answer has a line of text for each other node.
+      description: Needs --web.enable-lifecycle. In a cluster, the response has a line of text for each other node.
       responses: {"200": {description: Success.}, default: {$ref: "#/components/responses/Error"}}
   /-/quit:
     post:
@@ -1347,7 +1347,7 @@ paths:
     get:
       operationId: healthy
       tags: [status]
-      summary: Answers while the process runs
+      summary: Responds while the process runs
       responses: {"200": {$ref: "#/components/responses/Text"}, default: {$ref: "#/components/responses/Error"}}
   /-/ready:
     get:
@@ -1600,7 +1600,7 @@ paths:
     get:
       operationId: walReplay
       tags: [status]
-      summary: Shows how much of the log was read at the start
+      summary: Shows how much of the WAL was read at the start
       responses:
         "200":
           description: Success.
@@ -2111,7 +2111,7 @@ components:
       schema: {type: string}
   responses:
     Error:
-      description: A failure. Writes, uploads, stored rules and routes outside of /api/v1 mostly answer with text.
+      description: A failure. Writes, uploads, stored rules and routes outside of /api/v1 mostly respond with text.
       content:
         application/json:
           schema:
@@ -2293,7 +2293,7 @@ components:
                 additionalProperties: true
   schemas:
     Success:
-      description: warnings names the data that an answer lacks.
+      description: warnings names the data that a response lacks.
       type: object
       required: [status]
       properties:
