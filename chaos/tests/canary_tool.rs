@@ -80,12 +80,12 @@ fn a_run_that_cannot_write_or_read_exits_with_1_and_names_the_cause() -> Result<
         })
     }))?;
     let url = server.address();
-    check(&url, &[], 1, "/api/v1/write answers 401: \"who?\"")?;
+    check(&url, &[], 1, "/api/v1/write responds with 401: \"who?\"")?;
     let token = tempfile::NamedTempFile::new()?;
     std::fs::write(&token, "fake")?;
     let token_flag = format!("--token-file={}", token.path().display());
     let flags = ["--tenant=a", &token_flag, "--timeout=2s", &format!("--write-url={url}/push")];
-    check(&url, &flags, 1, "00 samples could not be checked: an answer has the warning \"half\"")
+    check(&url, &flags, 1, "00 samples could not be checked: a response has the warning \"half\"")
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_redirect_acknowledges_nothing_and_a_missing_query_api_ends_the_run_at_once(
     }))?;
     let url = server.address();
     check(&url, &[&format!("--write-url={url}/guarded")], 1, "/guarded redirects to \"/login\"")?;
-    check(&url, &[], 1, "/api/v1/query answers 404")?;
+    check(&url, &[], 1, "/api/v1/query responds with 404")?;
     ensure!(queries.load(Ordering::Relaxed) < 10, "{queries:?}");
     Ok(())
 }

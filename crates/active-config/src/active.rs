@@ -33,7 +33,7 @@ pub enum ReloadError {
     /// A reloader rejected the configuration. The message of `cause` names the block or file.
     #[error("{cause}")]
     Rejected { reloader: &'static str, cause: ReloadCause },
-    #[error("internal error: loading the configuration panicked, see the log")]
+    #[error("internal error: loading the configuration panicked, see the logs")]
     Panicked,
     #[error("listen for SIGHUP")]
     Signal(#[source] std::io::Error),

@@ -97,7 +97,7 @@ impl ConfigPeers {
         let channel =
             self.dialer.dial(address.as_str(), PEER_TIMEOUT).map_err(|e| Status::unavailable(e.to_string()))?;
         let reply = tokio::time::timeout(PEER_TIMEOUT, ReloadsClient::new(channel).reload(request)).await;
-        reply.map_err(|_| Status::deadline_exceeded("no answer in time"))?.map(drop)
+        reply.map_err(|_| Status::deadline_exceeded("no response in time"))?.map(drop)
     }
 }
 

@@ -141,7 +141,7 @@ impl AdminClient {
         last: Option<tonic::Status>,
     ) -> Result<(), Error> {
         if started.elapsed() >= patience {
-            let last = last.map_or_else(|| "no ruler answered".to_owned(), |status| status.message().to_owned());
+            let last = last.map_or_else(|| "no ruler responded".to_owned(), |status| status.message().to_owned());
             return Err(Error::Timeout { timeout: self.timeout, last });
         }
         tokio::time::sleep(membership::RETRY_INTERVAL).await;
@@ -155,7 +155,7 @@ fn cause(status: &tonic::Status) -> Option<String> {
     let Some(source) = status.source() else {
         return (status.code() == tonic::Code::Unimplemented).then(|| {
             let found = if status.message().is_empty() { "a node of another role" } else { "an HTTP server" };
-            format!("{found} answers there. Give the gRPC port of a ruler, its --grpc.listen-address")
+            format!("{found} responds there. Give the gRPC port of a ruler, its --grpc.listen-address")
         });
     };
     let sources = || std::iter::successors(Some(source), |&error| error.source());

@@ -26,7 +26,7 @@ impl AdminClient {
             }
             tokio::time::sleep(PROGRESS_INTERVAL).await;
         }
-        print(&format!("{node} holds nothing that is needed, and ends: the machine can be switched off"))
+        print(&format!("{node} holds nothing that is needed, and exits: the node can be switched off"))
     }
 
     /// Lets a drained ingester stay in its group, or be a spare if it has left it.

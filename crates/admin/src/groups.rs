@@ -57,7 +57,7 @@ fn progress(map: &ClusterMap, group: GroupId, replication: &Replication, now: Ti
         return format!("group {group}: all partitions have another group from {} on", date::format(last));
     }
     if let homes @ 1.. = homes_in(map, group) {
-        return format!("group {group}: {homes} homes of tenants have not moved yet");
+        return format!("group {group}: {homes} tenants have not moved to other groups yet");
     }
     let mut loads = replication.load.iter().flat_map(|load| &load.groups);
     let end = loads.find(|load| load.group == group.0).and_then(|load| load.freed_at_ms);
@@ -81,7 +81,7 @@ fn switched_off(map: &ClusterMap, group: GroupId) -> String {
     let idle = members.iter().map(|member| &member.replica.node).filter(|node| map.group_of(node).is_none());
     let nodes: Vec<&str> = idle.map(cluster::NodeId::as_str).collect();
     if nodes.is_empty() {
-        return format!("group {group} is empty, and its machines are in other groups");
+        return format!("group {group} is empty, and its nodes are in other groups");
     }
     format!("group {group} is empty: {} can be switched off", nodes.join(", "))
 }
@@ -199,7 +199,7 @@ mod tests {
         let expected = [
             "",
             "HOME     FULL  CHANGE                     TENANTS",
-            "group 1  25 %  queries still ask group 0  b, c, d, e, f, g, h, i, j, k and 2 more",
+            "group 1  25 %  queries still use group 0  b, c, d, e, f, g, h, i, j, k and 2 more",
             "group 1  25 %  moving to group 0          a",
         ];
         assert_eq!(Vec::from_iter(crate::homes::table(state.map(), &replication).lines()), expected);
@@ -212,7 +212,7 @@ mod tests {
         decide(&mut state, &ClusterCommand::DrainGroup { group, drains: true });
         let owners = vec![(PartitionId(2), GroupId(0)), (PartitionId(3), GroupId(0))];
         decide(&mut state, &ClusterCommand::MovePartitions { since, owners });
-        assert_eq!(lines(state.map(), &replication, since), ["group 1: 13 homes of tenants have not moved yet"]);
+        assert_eq!(lines(state.map(), &replication, since), ["group 1: 13 tenants have not moved to other groups yet"]);
     }
 
     #[test]
@@ -253,6 +253,6 @@ mod tests {
             &mut state,
             &ClusterCommand::CreateGroup { group: GroupId(2), members: vec![Replica { node, incarnation }] },
         );
-        assert_eq!(switched_off(state.map(), group), "group 1 is empty, and its machines are in other groups");
+        assert_eq!(switched_off(state.map(), group), "group 1 is empty, and its nodes are in other groups");
     }
 }

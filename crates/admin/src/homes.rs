@@ -23,7 +23,7 @@ pub(crate) fn table(map: &ClusterMap, replication: &Replication) -> String {
         let change = match &home.next {
             Some(next) => format!("moving to {}", name_groups(next)),
             None if home.former.is_empty() => "-".to_owned(),
-            None => format!("queries still ask {}", name_groups(&home.former)),
+            None => format!("queries still use {}", name_groups(&home.former)),
         };
         let names = match tenants.split_at_checked(NAMES_MAX) {
             Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),

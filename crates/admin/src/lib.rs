@@ -42,11 +42,11 @@ pub enum Error {
     #[error("the control plane did not do it within {timeout:?}: {last}")]
     Timeout { timeout: Duration, last: String },
     /// Each address, with the reason why it is unreachable.
-    #[error("no ruler answers at {}", .0.join("\nnor at "))]
+    #[error("no ruler responds at {}", .0.join("\nnor at "))]
     Unreachable(Vec<String>),
     #[error("no ruler sent the cluster map")]
     NoMap,
-    #[error("ask the ruler at {0}")]
+    #[error("call the ruler at {0}")]
     Rpc(String, #[source] Box<tonic::Status>),
     #[error("{0} is no ruler")]
     NoRuler(String),
@@ -55,8 +55,8 @@ pub enum Error {
     #[error("{name} is not one voter but {count}: give the id")]
     SeveralVoters { name: String, count: usize },
     #[error(
-        "of the {remaining} voters that stay these do not answer: {silent}; without a majority the control plane would \
-         stand still. Start them first, or give --force"
+        "of the {remaining} voters that stay these do not respond: {silent}; without a majority the control plane \
+         would stand still. Start them first, or give --force"
     )]
     NoMajority { remaining: usize, silent: String },
     #[error("{node} stays a member of group {group}: the drain was cancelled")]
@@ -72,19 +72,19 @@ pub enum Error {
     NotReadmitted(NodeId),
     #[error("group {0} is not emptied any more: the drain was cancelled")]
     Cancelled(GroupId),
-    #[error("no listed node that answers has the name {0}: start it with its disk")]
+    #[error("no listed node that responds has the name {0}: start it with its disk")]
     NotRunning(NodeId),
     #[error("{named} is empty, but {survivor} has kept its disk: name {survivor}")]
     OtherSurvivor { named: NodeId, survivor: String },
-    #[error("{0} is not another running machine: start `narthex all` there, and wait until it has joined the cluster")]
+    #[error("{0} is not another running node: start `narthex all` there, and wait until it has joined the cluster")]
     NoSuccessor(NodeId),
-    #[error("{0} holds neither samples nor a vote: name the machine that goes first")]
+    #[error("{0} holds neither samples nor a vote: name the node that goes first")]
     NothingToReplace(NodeId),
-    #[error("{new} has a vote already, so that of {old} would be lost: name a new machine")]
+    #[error("{new} has a vote already, so that of {old} would be lost: name a new node")]
     BothVote { old: NodeId, new: NodeId },
-    #[error("{new} has not taken the samples of {old}: name the machine that has, which `admin status` shows")]
+    #[error("{new} has not taken the samples of {old}: name the node that has, which `admin status` shows")]
     OtherSuccessor { old: NodeId, new: NodeId },
-    #[error("there is no machine {name}; there are: {nodes}")]
+    #[error("there is no node {name}; there are: {nodes}")]
     UnknownNode { name: NodeId, nodes: String },
     #[error("Restarting an ingester or a Raft voter now can cause an outage:\n  {}", .0.join("\n  "))]
     UnsafeRestart(Vec<String>),

@@ -57,12 +57,12 @@ impl AdminClient {
                 let hole = TimeRange::new(TimestampMs(reply.hole_mint), TimestampMs(reply.hole_maxt));
                 if first.is_empty() {
                     print(&format!("group {group} continues from {survivor}; {joining} copies its samples"))?;
-                    print(&format!("samples {hole} may be missing; answers for this time say so in `warnings`"))?;
+                    print(&format!("samples {hole} may be missing; query results for this time say so in `warnings`"))?;
                 } else {
                     print(&format!(
                         "group {group} has lost all its disks, and continues from the bucket with {first}"
                     ))?;
-                    print(&format!("its samples {hole} are lost; answers for this time say so in `warnings`"))?;
+                    print(&format!("its samples {hole} are lost; query results for this time say so in `warnings`"))?;
                 }
                 Ok(GroupId(group))
             }

@@ -219,7 +219,7 @@ fn a_limit_shrinks_slices_in_time_and_then_in_series() {
     rig.export.range.maxt = TimestampMs(7_200_000);
     rig.export.matches = vec!["{n=~'1.*'}".to_owned(), "a".to_owned()];
     rig.store.lock().unwrap().samples_max = Some(0);
-    assert!(rig.run().unwrap_err().contains("a limit of the server refuses even a small part"));
+    assert!(rig.run().unwrap_err().contains("a limit of the server rejects even a small part"));
     rig.store.lock().unwrap().samples_max = Some(5);
     assert_eq!(rig.run().unwrap().counts.samples, 128);
     assert_eq!(rig.text("1970-01-01.om").lines().collect::<std::collections::BTreeSet<_>>().len(), 129);

@@ -14,7 +14,7 @@ pub(crate) enum Error {
     Denied(#[from] Denial),
     #[error("the name of a block is a ULID")]
     Name,
-    #[error("the body is refused: {0}")]
+    #[error("the body is rejected: {0}")]
     Body(#[from] BodyError),
     #[error("{0}")]
     Meta(#[from] block::ReadError),
@@ -57,11 +57,11 @@ pub(crate) enum Error {
     Busy,
     #[error("the unfinished uploads of the tenant are too many or too large: try again later")]
     TooManyUploads,
-    #[error("the block is refused: {0}")]
+    #[error("the block is rejected: {0}")]
     Check(#[from] VerifyError),
     #[error("the block has {series} series within two hours; raise the tenant's max_series of {series_max}")]
     TooManySeries { series: u64, series_max: u64 },
-    #[error("the disk of the server has no room for {0} more bytes")]
+    #[error("the disk of the server has no space for {0} more bytes")]
     NoSpace(u64),
     #[error("the server is starting or stopping, or has not listed its bucket yet")]
     NotReady,

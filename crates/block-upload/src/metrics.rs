@@ -12,7 +12,7 @@ pub(crate) struct Metrics {
 impl Metrics {
     pub(crate) fn register(&self, registry: &mut Registry) {
         registry.register("narthex_block_upload_stored", "Uploaded blocks that were stored", self.stored.clone());
-        let help = "Requests and checks of uploads that were refused or failed";
+        let help = "Requests and checks of uploads that were rejected or failed";
         registry.register("narthex_block_upload_failures", help, self.failures.clone());
     }
 }

@@ -89,9 +89,9 @@ pub enum ReadError {
         #[source]
         source: io::Error,
     },
-    #[error("{file} is damaged at {offset}: {corruption}")]
+    #[error("{file} is corrupt at {offset}: {corruption}")]
     Corrupt { file: BlockFile, offset: u64, corruption: BlockCorruption },
-    #[error("meta.json is damaged")]
+    #[error("meta.json is corrupt")]
     Meta(#[source] serde_json::Error),
     /// Newer or much older software wrote the file.
     #[error("{file} has the unknown version {version}")]

@@ -43,7 +43,7 @@ pub enum HeaderError {
     #[error(transparent)]
     Block(#[from] ReadError),
     /// The file is corrupt and must be recreated.
-    #[error("index header {path} is damaged")]
+    #[error("index header {path} is corrupt")]
     Corrupt { path: PathBuf },
 }
 

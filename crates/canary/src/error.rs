@@ -16,13 +16,13 @@ pub enum RequestError {
     Send(Box<FetchError>),
     #[error("{url}: {source}")]
     Body { url: String, source: BodyError },
-    #[error("{url} answers {status}: {}", shown(.body))]
+    #[error("{url} responds with {status}: {}", shown(.body))]
     Status { url: String, status: u16, body: String },
     #[error("{url} redirects to {}, and the canary follows no redirect", shown(.location))]
     Redirect { url: String, location: String },
-    #[error("{url} does not answer within {timeout:?}")]
+    #[error("{url} does not respond within {timeout:?}")]
     Timeout { url: String, timeout: Duration },
-    #[error("not an answer of the query API: {0}")]
+    #[error("not a response of the query API: {0}")]
     Format(#[from] serde_json::Error),
     #[error("the query failed: {}", shown(.0))]
     Query(String),

@@ -9,7 +9,7 @@ impl CanaryVerdict {
     pub fn metrics(&self) -> process::Metrics {
         let counters = [
             ("narthex_canary_acknowledged_samples", "Samples that the server acknowledged", self.counts.acknowledged),
-            ("narthex_canary_lost_samples", "Acknowledged samples that a complete answer lacked", self.counts.lost),
+            ("narthex_canary_lost_samples", "Acknowledged samples that a complete response lacked", self.counts.lost),
             (
                 "narthex_canary_wrong_samples",
                 "Changed, doubled and invented samples, and wrong sums",
@@ -24,7 +24,11 @@ impl CanaryVerdict {
                 self.counts.unchecked as f64,
             ),
             ("narthex_canary_write_outage_seconds", "How long writes have failed", self.writes.current.as_secs_f64()),
-            ("narthex_canary_read_outage_seconds", "How long no answer was complete", self.reads.current.as_secs_f64()),
+            (
+                "narthex_canary_read_outage_seconds",
+                "How long no response was complete",
+                self.reads.current.as_secs_f64(),
+            ),
         ];
         let metrics = process::Metrics::default();
         metrics.register(|registry| {

@@ -53,7 +53,7 @@ impl InstantResponse {
 
     /// `None` if the response is complete.
     pub fn warning(&self) -> Option<String> {
-        self.warnings.first().cloned().or_else(|| self.is_partial.then(|| "the answer is partial".to_owned()))
+        self.warnings.first().cloned().or_else(|| self.is_partial.then(|| "the response is partial".to_owned()))
     }
 
     /// Whether missing samples will not return: the response is complete, or says that what it lacks is permanent.

@@ -182,7 +182,7 @@ impl Canary {
         let sum = self.query(&sum, &window).await?;
         let warning = raw.warning().or(sum.warning());
         self.ledger.lock().record_read(&window, raw, &sum);
-        Ok(warning.map(|warning| format!("an answer has the warning {}", shown(&warning))))
+        Ok(warning.map(|warning| format!("a response has the warning {}", shown(&warning))))
     }
 
     /// Tries each server once.

@@ -64,7 +64,7 @@ impl DowntimeTracker {
     /// Counts an attempt that still hangs. It has failed if the last success is older than `patience`.
     pub(crate) fn end(&mut self, since_start: Duration, patience: Duration) {
         let hangs = since_start - self.last_success > patience;
-        let error = self.error.take().or_else(|| hangs.then(|| "no answer came in time".to_owned()));
+        let error = self.error.take().or_else(|| hangs.then(|| "no response came in time".to_owned()));
         self.record(since_start, error);
     }
 }
@@ -76,7 +76,7 @@ impl CanaryVerdict {
 
     fn conclusion(&self) -> (u8, String) {
         let cause =
-            |outages: &DowntimeTracker| outages.error.clone().unwrap_or("no complete answer came in time".to_owned());
+            |outages: &DowntimeTracker| outages.error.clone().unwrap_or("no complete response came in time".to_owned());
         if let Some(example) = &self.example {
             (3, format!("FAILED: {example}"))
         } else if self.counts.acknowledged == 0 {
@@ -94,7 +94,7 @@ impl CanaryVerdict {
 
     fn excess_downtime(&self) -> Option<String> {
         let limit = self.downtime_max?;
-        let downtimes = [("writes", self.writes.longest), ("complete answers", self.reads.longest)];
+        let downtimes = [("writes", self.writes.longest), ("complete responses", self.reads.longest)];
         let (missing, downtime) = downtimes.into_iter().find(|(_, downtime)| *downtime > limit)?;
         Some(format!("{:.1}s without {missing} exceeds the maximum downtime of {limit:?}", downtime.as_secs_f64()))
     }
@@ -116,7 +116,7 @@ impl fmt::Display for CanaryVerdict {
         let writes = self.writes.longest.as_secs_f64();
         let responses = self.reads.longest.as_secs_f64();
         writeln!(f, "{}", self.counts)?;
-        writeln!(f, "longest time without writes {writes:.1}s, without complete answers {responses:.1}s")?;
+        writeln!(f, "longest time without writes {writes:.1}s, without complete responses {responses:.1}s")?;
         for error in &self.unreachable {
             writeln!(f, "{error}")?;
         }
@@ -161,7 +161,7 @@ mod tests {
         check(None, [99, 99], None, (0, "PASSED"));
         check(Some(30), [30, 30], None, (0, "PASSED"));
         check(Some(30), [31, 1], None, (4, "FAILED: 31.0s without writes exceeds the maximum downtime of 30s"));
-        check(Some(5), [1, 6], None, (4, "FAILED: 6.0s without complete answers exceeds the maximum downtime of 5s"));
+        check(Some(5), [1, 6], None, (4, "FAILED: 6.0s without complete responses exceeds the maximum downtime of 5s"));
         check(Some(30), [31, 1], Some("a sample is lost"), (3, "FAILED: a sample is lost"));
     }
 }

@@ -60,7 +60,7 @@ pub enum DecodeError {
         /// In buckets, from the end of the previous span.
         offset: i64,
     },
-    #[error("a skeleton is damaged")]
+    #[error("a skeleton is corrupt")]
     Skeleton,
     /// The caller needs all samples.
     #[error("a skeleton lacks samples, and only queries can read it")]

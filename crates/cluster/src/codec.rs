@@ -16,10 +16,10 @@ pub enum DecodeError {
     #[error("{count} bytes follow the end of the record")]
     Trailing { count: usize },
     /// The record has a layout that this binary does not know.
-    #[error("{record} has version {found}, which this program does not read")]
+    #[error("{record} has version {found}, which this binary does not read")]
     Version { record: &'static str, found: u8 },
     /// The cluster uses features that this binary cannot read.
-    #[error("the cluster uses {unknown}, which this program does not read: run a newer version of Narthex")]
+    #[error("the cluster uses {unknown}, which this binary does not read: run a newer version of Narthex")]
     Feature { unknown: Features },
     /// A kind that this binary does not know. A newer binary wrote it, unless the bytes are corrupt.
     #[error("{field} {found} is not known: it came with a newer version of Narthex")]
@@ -270,6 +270,6 @@ mod tests {
     #[test]
     fn another_version_is_rejected() {
         let error = Decoder::new(&[9], "snapshot", 1).unwrap_err();
-        assert_eq!(error.to_string(), "snapshot has version 9, which this program does not read");
+        assert_eq!(error.to_string(), "snapshot has version 9, which this binary does not read");
     }
 }

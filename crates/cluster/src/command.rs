@@ -594,13 +594,13 @@ impl fmt::Display for ClusterCommand {
             }
             ClusterCommand::RecoverGroup { group, seen, survivor, leaving, joining, hole } => write!(
                 f,
-                "group {group} after generation {seen} continues from {survivor}: {joining} for {leaving}, hole from {} to {}",
+                "group {group} after generation {seen} continues from {survivor}: {joining} for {leaving}, gap from {} to {}",
                 hole.mint, hole.maxt
             ),
             ClusterCommand::RestoreMap(map) => write!(f, "restore version {} of the cluster map", map.version()),
             ClusterCommand::PlacePartitions { owners } => write!(f, "place {} partitions", owners.len()),
             ClusterCommand::RecordHole(hole) => {
-                write!(f, "hole in group {} from {} to {}", hole.group, hole.range.mint, hole.range.maxt)
+                write!(f, "gap in group {} from {} to {}", hole.group, hole.range.mint, hole.range.maxt)
             }
             ClusterCommand::EnableFeature { feature, .. } => write!(f, "enable {feature}, which every node can read"),
             ClusterCommand::RecordVersion { node, incarnation, version } => {

@@ -213,9 +213,9 @@ impl ClusterMap {
 impl fmt::Display for HomeStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            HomeStep::Announce(changes) => write!(f, "the homes of {} tenants will change", changes.len()),
-            HomeStep::Begin(since) => write!(f, "homes change from {since} on"),
-            HomeStep::Settle => f.write_str("homes have changed"),
+            HomeStep::Announce(changes) => write!(f, "the groups of {} tenants will change", changes.len()),
+            HomeStep::Begin(since) => write!(f, "tenants' groups change from {since} on"),
+            HomeStep::Settle => f.write_str("tenants' groups have changed"),
             HomeStep::Forget { group, tenants, .. } => {
                 write!(f, "group {group} holds no more samples of {} tenants", tenants.len())
             }

@@ -148,15 +148,15 @@ impl fmt::Display for Shortcoming {
                 write!(f, "ingesters are up in {zones} zones, but replication factor {factor} needs as many zones")
             }
             Shortcoming::NotPlaced { partitions } => {
-                write!(f, "{partitions} partitions have no owner, so writes to them are refused")
+                write!(f, "{partitions} partitions have no owner, so writes to them are rejected")
             }
             Shortcoming::MemberMissing { group, member, state } => {
-                write!(f, "group {group} is short: {member} is {}", state.as_str())
+                write!(f, "group {group} is degraded: {member} is {}", state.as_str())
             }
             Shortcoming::MemberWiped { group, member, now } => {
                 write!(
                     f,
-                    "group {group} is short: {member} came back with another directory, and {now} is not a member"
+                    "group {group} is degraded: {member} came back with another directory, and {now} is not a member"
                 )
             }
             Shortcoming::MemberUnfilled { group, member } => write!(f, "group {group}: {member} is not filled yet"),

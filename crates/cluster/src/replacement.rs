@@ -84,7 +84,7 @@ pub enum ReplacementObstacle {
 
 fn where_to_start(zone: &Zone, leaving: &Replica) -> String {
     if zone.is_host() {
-        format!("for {leaving}: start a node on a machine that has no member of the group")
+        format!("for {leaving}: start a node on a host that has no member of the group")
     } else {
         format!("in zone {zone} for {leaving}: start an ingester there")
     }

@@ -52,7 +52,7 @@ pub enum MergeError {
         source: DecodeError,
     },
     /// The contents of a block contradict each other.
-    #[error("block {block} is damaged: {what}")]
+    #[error("block {block} is corrupt: {what}")]
     Corrupt {
         block: Ulid,
         /// A description of the contradiction.

@@ -36,7 +36,7 @@ enum Error {
     Busy,
     #[error("no compactor is up")]
     NoCompactor,
-    #[error("the compactor {0} does not answer")]
+    #[error("the compactor {0} does not respond")]
     Unreachable(NodeId, #[source] tower::BoxError),
     #[error("the compactor {0} is starting, or its node has no compactor")]
     NotServing(NodeId),

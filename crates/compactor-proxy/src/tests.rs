@@ -122,7 +122,7 @@ async fn a_compactor_that_cannot_answer_is_named() {
         (None, 503, "no compactor is up"),
         (Some(earlier), 503, "the compactor b is starting"),
         (Some(replaced), 503, "another node has the address"),
-        (Some(dead), 503, "the compactor b does not answer"),
+        (Some(dead), 503, "the compactor b does not respond"),
     ] {
         check(&querier(destination, None, ALL), "GET", "/api/v1/backup", status, expected).await;
     }

@@ -150,7 +150,7 @@ impl VoterAdmission {
                 Err(format!("waiting for the ruler at {address}: {reason}"))
             }
             Ok(Bootstrap::Unknown { address, reason, rejected: true }) => {
-                let reason = format!("the ruler at {address} refuses: {reason}");
+                let reason = format!("the ruler at {address} rejects the request: {reason}");
                 tracing::error!(reason, "the control plane cannot be initialised");
                 Err(reason)
             }
@@ -163,7 +163,7 @@ impl VoterAdmission {
     }
 
     async fn request_vote(&self) -> Result<AdmissionState, String> {
-        self.admit().await.and_then(|()| Err("admitted; waiting for the log".into()))
+        self.admit().await.and_then(|()| Err("admitted; waiting for the Raft log".into()))
     }
 
     async fn admit(&self) -> Result<(), String> {

@@ -15,8 +15,8 @@ const MIB: f64 = 1024.0 * 1024.0;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GroupCapacityError {
     #[error(
-        "the series of group {group} would take {:.0} of {:.0} MiB ({:.0} %), and above {:.0} % some may be refused. Give its \
-         ingesters more memory, add a group, or drain with --force",
+        "the series of group {group} would take {:.0} of {:.0} MiB ({:.0} %), and above {:.0} % some may be rejected. \
+         Give its ingesters more memory, add a group, or drain with --force",
         .bytes / MIB, .bytes_max / MIB, 100.0 * .bytes / .bytes_max, 100.0 * SHARE_MAX
     )]
     Full { group: GroupId, bytes: f64, bytes_max: f64 },

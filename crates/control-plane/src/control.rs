@@ -115,7 +115,7 @@ fn rejection_status(node: &impl std::fmt::Display, why: &DecisionError) -> Statu
             | DecisionError::Unsupported(_)
             | DecisionError::Outdated { .. }
     ) {
-        tracing::warn!(%node, reason = %why, "a node was refused");
+        tracing::warn!(%node, reason = %why, "a node was rejected");
     }
     status
 }

@@ -45,7 +45,7 @@ async fn status_at_both_addresses(dialer: &Dialer, cluster: &str, listed: &str) 
     let Some(voter) = reply.voter.as_ref().filter(|voter| voter.address != listed) else { return Ok(reply) };
     let fault = match status(dialer, cluster, &voter.address).await {
         Ok(second) if second.voter == reply.voter => return Ok(reply),
-        Ok(_) => "another node answers".to_owned(),
+        Ok(_) => "another node responds".to_owned(),
         Err(reason) => reason,
     };
     Err(format!("{} has --grpc.advertise-address={}: {fault}", voter.name, voter.address))
@@ -104,7 +104,7 @@ pub(crate) fn decide(
     let failures = Vec::from_iter(failures.map(|(address, reason)| format!("{address} ({reason})")));
     if !failures.is_empty() {
         return Err(format!(
-            "{this} waits for an answer from {}: start all nodes, with copies of one --grpc.config.file and its \
+            "{this} waits for a response from {}: start all nodes, with copies of one --grpc.config.file and its \
              certificate. If a node runs, check its --grpc.listen-address and --grpc.advertise-address",
             failures.join(" and ")
         ));
@@ -157,7 +157,7 @@ mod tests {
             Ok(StatusReply { voter: Some(namesake), ..empty('b', "abc") }),
             Err("a at a:1, has the same name as the node at b:1"),
         );
-        check('a', Err("refused"), Err("a at a:1, waits for an answer from b:1 (refused)"));
+        check('a', Err("refused"), Err("a at a:1, waits for a response from b:1 (refused)"));
         check('a', Err("refused"), Err("--grpc.advertise-address"));
         check('d', Ok(empty('b', "abc")), Err("waits until the nodes of"));
         assert!(decide(&peer('a'), &list("a"), 3, &[Ok(empty('a', "a"))]).unwrap_err().contains("list at least 3"));

@@ -75,7 +75,7 @@ pub(crate) enum DecisionError {
     /// name also have the same address.
     #[error(
         "node id {0} is in use by the node at {1} with another data directory. Unless that one has just ended, give \
-         each machine its own host name"
+         each node its own host name"
     )]
     Namesake(NodeId, Address),
     /// A member cannot be replaced.
@@ -92,7 +92,7 @@ pub(crate) enum DecisionError {
     Unsupported(String),
     /// The node's binary cannot read all enabled features.
     #[error(
-        "this cluster uses {unread}, which the program of {node} does not read: run a newer version of Narthex there"
+        "this cluster uses {unread}, which the binary of {node} does not read: run a newer version of Narthex there"
     )]
     Outdated {
         node: String,

@@ -108,7 +108,7 @@ fn full_home(map: &ClusterMap, ingesters: &ReplicationReports, group: &Group) ->
     let names = Vec::from_iter(tenants.by_ref().take(TENANT_NAMES_MAX)).join(", ");
     let more = if tenants.next().is_some() { " and more" } else { "" };
     let description = format!(
-        "Group {id} uses {:.0} % of its memory for series, and {:.0} % as the home of {names}{more}.",
+        "Group {id} uses {:.0} % of its memory for series, and {:.0} % as the group of {names}{more}.",
         100.0 * share,
         100.0 * of_homes
     );
@@ -147,9 +147,9 @@ impl Usage<'_> {
         match (self.limit, self.role) {
             (LimitedResource::Disk, _) => "Enlarge the disk.",
             (LimitedResource::Rules, _) => "Split slow rule groups, or add cores.",
-            (LimitedResource::Series | LimitedResource::Memory, None) => "Add memory, or a group of machines.",
-            (LimitedResource::Cpu, None) => "Add a machine, unless it is merging blocks.",
-            (_, None) => "Add a machine.",
+            (LimitedResource::Series | LimitedResource::Memory, None) => "Add memory, or a group of nodes.",
+            (LimitedResource::Cpu, None) => "Add a node, unless it is merging blocks.",
+            (_, None) => "Add a node.",
             (_, Some(Role::Ingester)) => "Add a group of ingesters.",
             (LimitedResource::Memory, Some(Role::Compactor | Role::Ruler)) => "Add memory.",
             (_, Some(Role::Compactor)) => "",
@@ -226,7 +226,7 @@ mod tests {
             assert_eq!(loads.summary.roles[0].advice.contains("`groups`"), is_full);
         }
         let problem = &loads.problems[0];
-        assert_eq!(problem.description, "Group 0 uses 80 % of its memory for series, and 60 % as the home of a.");
+        assert_eq!(problem.description, "Group 0 uses 80 % of its memory for series, and 60 % as the group of a.");
         assert!(problem.advice.contains("`groups`"));
     }
 

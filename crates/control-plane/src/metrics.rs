@@ -51,7 +51,7 @@ impl Collector for VoterMetrics {
         let wait = node.disk_wait().as_secs();
         gauge("narthex_ruler_raft_log_wait_seconds", "Age of the write to the Raft log that is under way", wait)?;
         gauge("narthex_ruler_raft_voters", "Voters of the Raft group", raft.voters.len() as u64)?;
-        gauge("narthex_ruler_raft_log_index", "Index of the last log entry", raft.last_log.unwrap_or(0))?;
+        gauge("narthex_ruler_raft_log_index", "Index of the last Raft log entry", raft.last_log.unwrap_or(0))?;
         gauge("narthex_ruler_raft_applied_index", "Index of the last entry applied", raft.last_applied.unwrap_or(0))?;
         gauge("narthex_ruler_raft_snapshot_index", "Last entry in the snapshot", raft.snapshot.unwrap_or(0))?;
         gauge("narthex_cluster_nodes_up", "Nodes that heartbeat", in_state(NodeState::Up))?;

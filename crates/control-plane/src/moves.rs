@@ -158,7 +158,7 @@ impl ReplicationReports {
             if uptime < began + BACKLOG_WAIT_MAX {
                 return Err(MovesWait::Backlog { group, url: url.to_owned() });
             }
-            warn!(%group, url, "partitions move although remote_write has a backlog; the destination may refuse it");
+            warn!(%group, url, "partitions move although remote_write has a backlog; the destination may reject it");
             break;
         }
         Ok(())
@@ -250,7 +250,7 @@ mod tests {
         let step = cluster::HomeStep::Announce(vec![(TenantId::new("t").unwrap(), vec![GroupId(0)])]);
         cluster.apply(&ClusterCommand::ChangeHomes { seen: MapVersion(0), step });
         let map = cluster.map().clone();
-        for (behind, expected) in [(1, "homes do not change until n0"), (0, "homes change from")] {
+        for (behind, expected) in [(1, "tenants' groups do not change until n0"), (0, "tenants' groups change from")] {
             let member = Some(MemberStatus { destination_with_backlog: "http://d".to_owned(), ..Default::default() });
             let homes = Some(proto::v1::HomesReport { version: map.version().0 - behind, ..Default::default() });
             cluster

@@ -59,7 +59,7 @@ pub struct Config {
 
 /// The Raft directory cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot open the log of the control plane")]
+#[error("cannot open the Raft log")]
 pub struct StartError(#[from] OpenError);
 
 /// A ruler's part of the control plane: its Raft node, its gRPC services and its leader task.

@@ -47,8 +47,8 @@ impl Reset {
         for (address, reply) in addresses.iter().zip(replies) {
             let reply = reply.map_err(|reason| {
                 format!(
-                    "{address} does not answer ({reason}), and may still have its data: start it, with an empty disk if that is \
-                     lost. If it was replaced, restart {} with the current --cluster.control-plane",
+                    "{address} does not respond ({reason}), and may still have its data: start it, with an empty disk \
+                     if that is lost. If it was replaced, restart {} with the current --cluster.control-plane",
                     own.name
                 )
             })?;

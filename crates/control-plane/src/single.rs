@@ -29,7 +29,7 @@ pub enum Error {
     Start(Box<dyn std::error::Error + Send + Sync>),
     #[error("the control plane does not settle")]
     Unsettled,
-    #[error("the control plane refuses its own node: {0}")]
+    #[error("the control plane rejects its own node: {0}")]
     NodeRejected(CommandRejection),
     #[error("{0}")]
     Rejected(CommandRejection),

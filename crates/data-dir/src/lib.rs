@@ -28,13 +28,13 @@ pub enum Error {
     /// Another process holds the lock. Prometheus locks the same file.
     #[error("data directory {} is in use by another Narthex or Prometheus; stop it first", .0.display())]
     InUse(PathBuf),
-    #[error("{} is damaged ({INCARNATION_ADVICE})", .0.display())]
+    #[error("{} is corrupt ({INCARNATION_ADVICE})", .0.display())]
     BadIncarnation(PathBuf, #[source] std::num::ParseIntError),
-    #[error("{} is missing beside a log: the directory is damaged ({INCARNATION_ADVICE})", .0.display())]
+    #[error("{} is missing beside a WAL: the directory is corrupt ({INCARNATION_ADVICE})", .0.display())]
     NoIncarnation(PathBuf),
     #[error(
         "data directory {} belongs to `narthex {owner}`, and `narthex {role}` cannot take it over; give another \
-         --storage.path. `narthex tool backup` and `restore` move history between servers",
+         --storage.path. `narthex tool backup` and `restore` move blocks between servers",
         path.display()
     )]
     OtherRole { path: PathBuf, owner: String, role: String },
@@ -52,7 +52,7 @@ pub enum Error {
     OtherCluster { path: PathBuf, owner: String, cluster: cluster::ClusterId },
     #[error(
         "data directory {} has the data of a Prometheus, which a node of a cluster does not read; give another \
-         --storage.path, and move the history with `narthex tool import`",
+         --storage.path, and move its blocks with `narthex tool import`",
         .0.display()
     )]
     OfPrometheus(PathBuf),

@@ -75,7 +75,7 @@ mod tests {
         fs::create_dir(dir.path().join("log")).unwrap();
         fs::write(dir.path().join("log/x"), "").unwrap();
         fs::remove_file(dir.path().join("incarnation")).unwrap();
-        assert!(DataDir::open(dir.path()).err().unwrap().to_string().contains("damaged"));
+        assert!(DataDir::open(dir.path()).err().unwrap().to_string().contains("corrupt"));
     }
 
     #[test]

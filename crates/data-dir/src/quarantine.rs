@@ -14,7 +14,7 @@ const REPLACED: &str = "replaced-";
 /// incarnation.
 pub fn quarantine(storage: &Path) -> Result<(), Error> {
     let folder = move_files(storage, "damaged")?;
-    error!(folder = %folder.display(), "the data directory is damaged and was put aside");
+    error!(folder = %folder.display(), "the data directory is corrupt and was moved aside");
     Ok(())
 }
 

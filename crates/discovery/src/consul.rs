@@ -48,7 +48,7 @@ enum ConsulError {
     Status(String, String),
     #[error("{0}")]
     Token(#[from] access::TokenFileError),
-    #[error("no answer")]
+    #[error("no response")]
     Timeout,
 }
 

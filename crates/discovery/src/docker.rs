@@ -30,7 +30,7 @@ pub(crate) enum DockerError {
     Json(#[from] serde_json::Error),
     #[error("HTTP status {0}: {1}")]
     Status(String, String),
-    #[error("no answer within the refresh interval")]
+    #[error("no response within the refresh interval")]
     Timeout,
 }
 

@@ -36,11 +36,11 @@ pub(crate) enum Ec2Error {
     Fetch(#[from] FetchError),
     #[error("{0}")]
     Body(#[from] BodyError),
-    #[error("read the answer: {0}")]
+    #[error("read the response: {0}")]
     Xml(#[from] quick_xml::DeError),
     #[error("{action}: HTTP status {status}: {code}: {message}")]
     Rejected { action: String, status: String, code: String, message: String },
-    #[error("no answer")]
+    #[error("no response")]
     Timeout,
     #[error("the list has more than {PAGES_MAX} pages")]
     TooLong,

@@ -30,7 +30,7 @@ pub(crate) enum HttpDiscoveryError {
     ContentType(String),
     #[error("body is not UTF-8")]
     NotUtf8,
-    #[error("no answer within the refresh interval")]
+    #[error("no response within the refresh interval")]
     Timeout,
 }
 

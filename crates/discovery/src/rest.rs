@@ -60,7 +60,7 @@ pub(crate) enum RestError {
 pub(crate) enum RestResponseError {
     #[error("no response within {0:?}")]
     Timeout(Duration),
-    #[error("not sent: the server has answered 429 or 5xx with a Retry-After that has not passed")]
+    #[error("not sent: the server has responded 429 or 5xx with a Retry-After that has not passed")]
     Paused,
     #[error("HTTP status {status}: {message:?}")]
     Status { status: StatusCode, message: String, retry_after: Option<Duration> },

@@ -112,7 +112,7 @@ pub trait File: Send + Sync {
 pub fn with_advice(error: io::Error, advice: &str) -> io::Error {
     match error.kind() {
         kind @ (io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {
-            io::Error::new(kind, format!("{error}. The file is damaged. {advice}"))
+            io::Error::new(kind, format!("{error}. The file is corrupt. {advice}"))
         }
         _ => error,
     }

@@ -74,7 +74,7 @@ pub enum EvaluateError {
         stage: &'static str,
     },
     /// A bug: the engine panicked. The logs have the details.
-    #[error("internal error: the query panicked, see the log")]
+    #[error("internal error: the query panicked, see the logs")]
     Panicked,
 }
 

@@ -151,7 +151,7 @@ impl Collector for MemoryMetrics {
         }
         let rejections = ConstCounter::new(self.0.rejections());
         let name = "narthex_querier_memory_refusals";
-        let help = "Times that a query was refused more memory";
+        let help = "Times that a query was denied more memory";
         rejections.encode(encoder.encode_descriptor(name, help, None, rejections.metric_type())?)
     }
 }

@@ -59,7 +59,7 @@ impl Cluster {
         while let Some((group, response)) = responses.next().await {
             match response {
                 Some(response) => found.push((group, response)),
-                None => warnings.push(format!("group {group}: its series are not counted: no replica answered")),
+                None => warnings.push(format!("group {group}: its series are not counted: no replica responded")),
             }
         }
         (found, warnings)

@@ -43,7 +43,7 @@ pub(crate) async fn divide(shared: Arc<FanoutState>, request: SelectRequest, siz
     match tokio::time::timeout(TIMEOUT, gather(&shared, &survey)).await {
         Ok(gathered) => DividedSelection::Tasks(tasks_of(&shared, &request, gathered)),
         Err(_) => {
-            let reason = "a group or store is slow to answer";
+            let reason = "a group or store is slow to respond";
             DividedSelection::Whole { series: stream::select(shared, request), reason }
         }
     }

@@ -170,7 +170,7 @@ pub(crate) async fn query_group<Q: FanoutRequest>(
                     }
                 }
                 Err(RpcError(reason)) => {
-                    debug!(replica = %from, error = reason, "replica did not answer a read");
+                    debug!(replica = %from, error = reason, "replica did not respond to a read");
                     requests.avoid(&from, entry.id());
                     requests.hedge(&mut reader);
                 }

@@ -31,16 +31,16 @@ impl Metrics {
         };
         add(
             "narthex_querier_fanout_hedged",
-            "Replicas and stores asked because another did not answer in time",
+            "Replicas and stores queried because another did not respond in time",
             &self.hedged,
         );
-        add("narthex_querier_fanout_restarted", "Groups asked again at a later generation", &self.restarted);
+        add("narthex_querier_fanout_restarted", "Groups queried again at a later generation", &self.restarted);
         add("narthex_querier_fanout_replaced_streams", "Streams that broke and were replaced", &self.replaced);
         add("narthex_querier_fanout_remote_tasks", "Tasks that ingesters and stores completed", &self.remote_tasks);
         add("narthex_querier_fanout_own_tasks", "Tasks that this process had to run itself", &self.own_tasks);
         add("narthex_querier_fanout_task_result_bytes", "Bytes of the results of tasks", &self.task_bytes);
-        add("narthex_querier_fanout_answers", "Selects and label queries answered", &self.responses);
-        add("narthex_querier_fanout_incomplete_answers", "Answers that name something as missing", &self.incomplete);
+        add("narthex_querier_fanout_answers", "Selects and label queries served", &self.responses);
+        add("narthex_querier_fanout_incomplete_answers", "Responses that name something as missing", &self.incomplete);
     }
 
     pub(crate) fn record_response(&self, incomplete: bool) {

@@ -46,9 +46,9 @@ pub enum MissingReason {
 impl fmt::Display for MissingReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            MissingReason::Replicas => f.write_str("no quorum of its replicas answered"),
+            MissingReason::Replicas => f.write_str("no quorum of its replicas responded"),
             MissingReason::FailedOver => {
-                f.write_str("no quorum of its replicas answered; it has failed over, and its survivor has responded")
+                f.write_str("no quorum of its replicas responded; it has failed over, and its survivor has responded")
             }
             MissingReason::Manifest => f.write_str("the manifest of a closed range could not be read"),
             MissingReason::Block(IndexEntry::UNNAMED) => f.write_str("a block of an unknown tenant could not be read"),

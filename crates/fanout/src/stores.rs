@@ -119,7 +119,7 @@ impl StoreClients {
                 Some(response) = calls.next() => match response {
                     Ok(response) if is_good(&response) => return Ok(response),
                     Ok(response) => found = Some(response),
-                    Err(RpcError(reason)) => debug!(error = reason, "store did not answer"),
+                    Err(RpcError(reason)) => debug!(error = reason, "store did not respond"),
                 },
                 () = tokio::time::sleep(hedge_after) => {
                     shared.metrics.hedged.inc();
@@ -252,7 +252,7 @@ impl<Q: FanoutRequest> BlockRequests<'_, Q> {
         let (served, part) = match reply {
             Ok((served, part)) => (served, Some(part)),
             Err(RpcError(reason)) => {
-                debug!(node = %call.to, error = reason, "store did not answer");
+                debug!(node = %call.to, error = reason, "store did not respond");
                 (Vec::new(), None)
             }
         };

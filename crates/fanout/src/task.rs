@@ -157,7 +157,7 @@ pub async fn select_of_head(
     let mut reader = GroupReader::new(input.entry.clone(), range, no_timers, TimestampMs(0), ProtocolRules::ALL);
     reader.begin_alone(std::slice::from_ref(replica));
     if !reader.on_reply(replica, &reply, &vouched) || !reader.replicas_done() {
-        return Err(RpcError("it cannot answer for a quorum of its group".to_owned()));
+        return Err(RpcError("it cannot respond for a quorum of its group".to_owned()));
     }
     let mut now = DroppedRanges::default();
     vouched.iter().map(|(_, reply)| reply).chain([&reply]).for_each(|reply| now.add(reply));

@@ -119,7 +119,7 @@ async fn read(
                 advanced = received;
             }
             Some(TaskMessage::State(_)) => {
-                return Err(NoResult::Failed("the querier has no room for the result".into()));
+                return Err(NoResult::Failed("the querier has no memory for the result".into()));
             }
             Some(TaskMessage::End { state_bytes, cost, lost }) if state_bytes == state.len() => {
                 return Ok(TaskResult { node: node.to_string(), state: state.into(), cost, lost });
@@ -228,6 +228,6 @@ mod tests {
     async fn a_task_that_would_fail_everywhere_is_left_to_the_querier() {
         assert_eq!(check(Scripted(vec![TaskMessage::Failed("why".to_owned())], false)).await.0, "a: why");
         let too_large = check(Scripted(result(0..1, "a large result"), false)).await.0;
-        assert_eq!(too_large, "a: the querier has no room for the result");
+        assert_eq!(too_large, "a: the querier has no memory for the result");
     }
 }

@@ -457,7 +457,7 @@ async fn without_a_quorum_the_answer_has_one_replicas_samples_and_a_warning() {
     let (found, warnings) = read(&cluster, request(RECENT)).await.unwrap();
     let at = |ms: i64| model::date::format(TimestampMs(ms));
     let expected = format!(
-        "group 0: samples between {} and {} may be missing: no quorum of its replicas answered",
+        "group 0: samples between {} and {} may be missing: no quorum of its replicas responded",
         at(NOW - 2 * HOUR),
         at(NOW)
     );

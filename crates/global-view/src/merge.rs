@@ -175,7 +175,7 @@ impl MergeOutput {
         for (resolution, span) in spans {
             self.context.infos.lock().add_downsampled(*resolution, *span, self.request.range);
             if self.context.scope == ViewScope::Served && span.overlaps(&self.request.range) {
-                let text = format!("some samples are averages of history that is downsampled to {resolution}");
+                let text = format!("some samples are averages of data that is downsampled to {resolution}");
                 self.context.missing.add_permanent(text);
             }
         }

@@ -124,7 +124,7 @@ impl Infos {
     pub(crate) fn to_vec(&self) -> Vec<String> {
         let text = |(resolution, range): (&DurationMs, &TimeRange)| {
             let [from, to] = [range.mint, range.maxt].map(date::format);
-            format!("between {from} and {to}, the answer uses history that is downsampled to {resolution}")
+            format!("between {from} and {to}, the result uses data that is downsampled to {resolution}")
         };
         self.texts.iter().cloned().chain(self.downsampled.iter().map(text)).collect()
     }

@@ -45,7 +45,7 @@ impl Collector for Traffic {
 impl Collector for RejectedBatches {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let rejected = ConstCounter::new(self.get());
-        let help = "Batches refused unread: malformed, or with a definition whose labels are not those of its id";
+        let help = "Batches rejected unread: malformed, or with a definition whose labels are not those of its id";
         let name = "narthex_ingester_refused_batches";
         rejected.encode(encoder.encode_descriptor(name, help, None, rejected.metric_type())?)
     }

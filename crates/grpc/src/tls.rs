@@ -50,7 +50,7 @@ pub enum Error {
 pub enum SettingsError {
     #[error("client_allowed_sans, cipher_suites and curve_preferences are not supported between nodes")]
     Unsupported,
-    #[error("certificates of other nodes are always asked for and checked: use RequireAndVerifyClientCert")]
+    #[error("certificates of other nodes are always requested and checked: use RequireAndVerifyClientCert")]
     ClientAuth,
     #[error("read {0}")]
     Read(String, #[source] std::io::Error),

@@ -245,7 +245,7 @@ fn with_series(message: String, packed: &[u8]) -> String {
 
 fn pair_limit_message(found: &PairLabelMatch<'_>) -> String {
     format!(
-        "too many HA pairs: there is no room for {:?}. All tenants share {}, and a pair is forgotten after an idle hour",
+        "too many HA pairs: there is no capacity for {:?}. All tenants share {}, and a pair is forgotten after an idle hour",
         found.cluster_name().as_ref().map_or("", PairName::as_str),
         HaPairs::PAIRS_MAX
     )

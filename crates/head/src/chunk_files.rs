@@ -302,7 +302,7 @@ impl ChunkFiles {
         let mut inner = self.inner.lock();
         if inner.sync_failed {
             return Err(Error::io("sync", &self.folder)(std::io::Error::other(
-                "an earlier sync failed; the log has the samples, and is read again when the process is restarted",
+                "an earlier sync failed; the WAL has the samples, and is read again when the process is restarted",
             )));
         }
         let Some(n) = inner.current.filter(|_| inner.unsynced) else { return Ok(()) };

@@ -60,7 +60,7 @@ pub enum Error {
     /// files that it has no snapshot for.
     #[error("{path} was written by another version of Narthex; start that version again (no files were changed)")]
     Version { path: PathBuf },
-    #[error("chunk at {offset} of {file} is damaged: {what}")]
+    #[error("chunk at {offset} of {file} is corrupt: {what}")]
     CorruptChunk { file: PathBuf, offset: u64, what: &'static str },
     #[error("decode a chunk")]
     Decode(#[from] chunkenc::DecodeError),

@@ -78,7 +78,7 @@ pub(crate) enum ConnectError {
     Proxy(#[source] io::Error),
     #[error("socks connect: {0}")]
     Socks(#[source] io::Error),
-    #[error("proxy answered: {0}")]
+    #[error("proxy responded: {0}")]
     ProxyRejected(String),
     #[error("a header for the proxy cannot be")]
     ProxyHeader,

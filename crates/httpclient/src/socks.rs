@@ -67,7 +67,7 @@ async fn log_in(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), proxy: &Uri)
     stream.write_all(&[vec![PASSWORD_VERSION], name, password].concat()).await?;
     match stream.read_u16().await?.to_be_bytes() {
         [_, 0] => Ok(()),
-        _ => Err(io::Error::other("the proxy refuses user and password")),
+        _ => Err(io::Error::other("the proxy rejects the user and password")),
     }
 }
 

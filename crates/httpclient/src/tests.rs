@@ -494,7 +494,12 @@ async fn a_socks_proxy_resolves_the_name_and_keeps_its_password() {
         ("socks5://", "http://localhost:1/m", vec![OPEN, BY_NAME], "GET /m HTTP/1.1"),
         ("socks5h://", "https://127.0.0.1:1/m", vec![OPEN, BY_ADDRESS], "GET /m HTTP/1.1"),
         ("socks5://u:p%40@", "http://localhost:1/m", vec![CLOSED, LOGIN, BY_NAME], "GET /m HTTP/1.1"),
-        ("socks5://u:p%40@", "http://localhost:1/m", vec![CLOSED, (LOGIN.0, b"\x01\x01")], "refuses user and password"),
+        (
+            "socks5://u:p%40@",
+            "http://localhost:1/m",
+            vec![CLOSED, (LOGIN.0, b"\x01\x01")],
+            "rejects the user and password",
+        ),
         ("socks5://u@", "http://localhost:1/m", vec![CLOSED, (b"\x01\x01u\x00", LOGIN.1), BY_NAME], "GET /m HTTP/1.1"),
         ("socks5://", "http://localhost:1/m", vec![(OPEN.0, CLOSED.1)], "no acceptable authentication methods"),
         ("socks5://", "http://localhost:1/m", vec![(OPEN.0, b"\x05\xff")], "no acceptable authentication methods"),

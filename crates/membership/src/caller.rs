@@ -28,10 +28,10 @@ const REUSE_TIME: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// The control plane rejected the request. Another attempt would be rejected, too.
-    #[error("the control plane refuses: {}", .0.message())]
+    #[error("the control plane rejects the request: {}", .0.message())]
     Rejected(Status),
     /// No leading ruler responded. The request may still have been processed, unless the whole control plane is down.
-    #[error("no leading ruler of the control plane answered{}", as_cause(.0.as_ref()))]
+    #[error("no leading ruler of the control plane responded{}", as_cause(.0.as_ref()))]
     Unavailable(Option<Status>),
 }
 
@@ -129,7 +129,7 @@ impl LeaderCaller {
                     kept_open = Some((address.clone(), channel, request));
                 }
                 self.unresponsive.lock().insert(address.clone());
-                last = Some(Status::deadline_exceeded(format!("{address} did not answer within {timeout:?}")));
+                last = Some(Status::deadline_exceeded(format!("{address} did not respond within {timeout:?}")));
                 timed_out.insert(address);
                 continue;
             };

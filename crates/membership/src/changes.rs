@@ -59,7 +59,7 @@ fn log(change: &Change) {
         Change::Appeared(shortcoming) if is_startup(shortcoming) => {
             tracing::info!(reason = %shortcoming, "the cluster is not complete yet");
         }
-        Change::Appeared(shortcoming) => tracing::warn!(reason = %shortcoming, "the cluster is short"),
+        Change::Appeared(shortcoming) => tracing::warn!(reason = %shortcoming, "the cluster is degraded"),
         Change::Resolved(shortcoming) => tracing::info!(was = %shortcoming, "a shortcoming of the cluster has ended"),
     }
 }

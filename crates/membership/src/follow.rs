@@ -115,7 +115,7 @@ pub enum ReadMapError {
     Dial(#[from] proto::DialError),
     #[error("{}", .0.message())]
     Status(#[from] Status),
-    #[error("no answer in time")]
+    #[error("no response in time")]
     Timeout,
     #[error("the node has no map")]
     Empty,
@@ -157,11 +157,11 @@ async fn load(held: &HeldMap, file: MapFile, clock: fn() -> TimestampMs) {
             held.saved.store(version.0, Ordering::Relaxed);
             match held.adopt(map, age) {
                 Ok(_) => tracing::info!(%version, age_seconds = age.as_secs(), "cluster map read from disk"),
-                Err(error) => tracing::error!(%error, "cluster map on disk was refused"),
+                Err(error) => tracing::error!(%error, "cluster map on disk was rejected"),
             }
         }
         Ok(Err(error)) => {
-            tracing::error!(error = %chain(&error), "cannot read the cluster map on disk; asking peers")
+            tracing::error!(error = %chain(&error), "cannot read the cluster map on disk; requesting it from peers")
         }
         Err(error) => tracing::error!(%error, "the task that reads the cluster map failed"),
     }
@@ -219,13 +219,17 @@ impl FollowTask {
                     WatchError::Frame(_) | WatchError::Decode(_) | WatchError::Adopt(_)
                         if last_logged.as_ref() != Some(&text) =>
                     {
-                        tracing::error!(peer = address, error = text, "a peer's cluster map was refused");
+                        tracing::error!(peer = address, error = text, "a peer's cluster map was rejected");
                         last_logged = Some(text);
                     }
                     WatchError::Status(status)
                         if status.code() == tonic::Code::PermissionDenied && last_logged.as_ref() != Some(&text) =>
                     {
-                        tracing::error!(peer = address, reason = text, "a peer refuses to serve the cluster map");
+                        tracing::error!(
+                            peer = address,
+                            reason = text,
+                            "a peer rejects the request for the cluster map"
+                        );
                         last_logged = Some(text);
                     }
                     _ => tracing::debug!(peer = address, error = text, "following the cluster map ended"),

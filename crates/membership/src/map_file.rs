@@ -31,7 +31,7 @@ pub enum MapFileError {
         source: io::Error,
     },
     /// The content is not what was written. The file is only a copy, so it can be deleted.
-    #[error("cluster map {path} is damaged")]
+    #[error("cluster map {path} is corrupt")]
     Corrupt {
         path: PathBuf,
         #[source]

@@ -412,14 +412,14 @@ async fn join(
                 }
                 let rejected = JoinState::Rejected(status.message().to_owned());
                 if *publish.borrow() != rejected {
-                    tracing::error!(node = %identity.joining.node, reason = status.message(), "the cluster refuses this node");
+                    tracing::error!(node = %identity.joining.node, reason = status.message(), "the cluster rejects this node");
                 }
                 publish.send_replace(rejected);
             }
             Ok(Err(CallError::Unavailable(error))) => {
                 tracing::debug!(error = error.map(|e| e.to_string()), "no ruler accepted the request to join");
             }
-            Err(_) => tracing::debug!("no ruler answered the request to join in time"),
+            Err(_) => tracing::debug!("no ruler responded to the request to join in time"),
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -527,7 +527,7 @@ async fn heartbeat(
         // Cancel-safe because another heartbeat follows.
         let join_state = match tokio::time::timeout(CALL_TIMEOUT, reply).await {
             Ok(Ok(reply)) if reply.join => {
-                tracing::info!(node = %identity.joining.node, "the control plane asks this node to join again");
+                tracing::info!(node = %identity.joining.node, "the control plane requires this node to join again");
                 return;
             }
             // The oldest supported version is the first that sends this field.
@@ -566,10 +566,10 @@ async fn heartbeat(
         if before != join_state {
             match &join_state {
                 JoinState::Rejected(reason) => {
-                    tracing::error!(node = %identity.joining.node, reason, "the cluster refuses this node's heartbeat");
+                    tracing::error!(node = %identity.joining.node, reason, "the cluster rejects this node's heartbeat");
                 }
-                JoinState::Unreachable => tracing::warn!("no ruler answers; continuing with the last cluster map"),
-                JoinState::Joined => tracing::info!("the control plane answers again"),
+                JoinState::Unreachable => tracing::warn!("no ruler responds; continuing with the last cluster map"),
+                JoinState::Joined => tracing::info!("the control plane responds again"),
                 JoinState::Joining | JoinState::AwaitsFeatures(_) => {}
             }
         }

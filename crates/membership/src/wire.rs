@@ -12,7 +12,7 @@ pub fn check_cluster(own: &str, requested: &str) -> Result<(), Status> {
     if own == requested {
         return Ok(());
     }
-    tracing::warn!(asked = requested, own, "a node of another cluster was refused");
+    tracing::warn!(asked = requested, own, "a node of another cluster was rejected");
     Err(Status::permission_denied(format!("this is cluster {own:?}, not {requested:?}")))
 }
 

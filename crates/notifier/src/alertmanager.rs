@@ -196,7 +196,7 @@ impl SendState {
         while let Some(part) = parts.pop() {
             let started = Instant::now();
             let sent = timeout_at(deadline, post.post(url.clone(), sender.clone(), Bytes::from(body(part)))).await;
-            let sent = sent.unwrap_or_else(|_| Err(format!("no answer within {timeout:?}")));
+            let sent = sent.unwrap_or_else(|_| Err(format!("no response within {timeout:?}")));
             if part.len() > 1 && split_requests < SPLIT_REQUESTS_MAX && sent.as_ref().is_err_and(|e| is_about_alerts(e))
             {
                 let (first, second) = part.split_at(part.len() / 2);

@@ -38,7 +38,7 @@ enum Error {
     Seconds,
     #[error("another such profile is being taken")]
     Busy,
-    #[error("the profile needs {} MiB, for which --memory.limit has no room", .0 >> 20)]
+    #[error("the profile needs {} MiB, for which --memory.limit is too low", .0 >> 20)]
     MemoryLimit(usize),
     #[error("the CPU profiler fails: {0}. It needs a temporary file; TMPDIR names its folder")]
     Cpu(#[from] pprof::Error),

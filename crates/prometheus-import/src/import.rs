@@ -299,7 +299,7 @@ fn read_wal(
             let is_torn = corruption.is_at_end && Some(path) == segments.last();
             let places = corruption.places - u64::from(is_torn);
             if places > 0 {
-                problems.push(format!("{} is damaged (places: {places}); records there are lost", path.display()));
+                problems.push(format!("{} is corrupt (places: {places}); records there are lost", path.display()));
             }
             done += segment.len() as u64;
         }

@@ -284,7 +284,7 @@ fn damage_is_named_and_the_rest_is_imported() {
     let imported = folders.import(BTreeSet::new()).unwrap();
     let [block, wal] = &imported.problems[..] else { panic!("{:?}", imported.problems) };
     assert!(block.starts_with("block 00000000000000000000000001 cannot be read: "), "{block}");
-    assert!(wal.ends_with("wal/00000000 is damaged (places: 1); records there are lost"), "{wal}");
+    assert!(wal.ends_with("wal/00000000 is corrupt (places: 1); records there are lost"), "{wal}");
     assert_eq!(folders.floats()["a"].first(), Some(&(t, 1.0)));
     assert_eq!(folders.floats()["a"].last(), Some(&(t + 2, 3.0)));
     assert_eq!(imported.names.len(), 1, "the damaged block is tried again");

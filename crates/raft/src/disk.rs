@@ -82,8 +82,8 @@ pub enum OpenError {
     /// The content is not what was written. Restore the directory from a copy. If other voters are alive, it can also
     /// be emptied, and the node joins as a new voter.
     #[error(
-        "raft directory {dir} is damaged (in a cluster, replace this ruler. One process starts after you delete this folder \
-         and the file `owner` beside it. Samples stay; stored rule groups and the deletions of the last \
+        "raft directory {dir} is corrupt (in a cluster, replace this ruler. One process starts after you delete this \
+         folder and the file `owner` beside it. Samples stay; stored rule groups and the deletions of the last \
          minutes are lost)"
     )]
     Corrupt {
@@ -99,7 +99,7 @@ pub enum OpenError {
         source: DecodeError,
     },
     /// Another version of the binary wrote the directory with another layout.
-    #[error("raft directory {dir} has format {found}, this program reads {FORMAT}")]
+    #[error("raft directory {dir} has format {found}, this binary reads {FORMAT}")]
     Format { dir: PathBuf, found: u8 },
     /// The settings contradict each other, or a thread cannot be started.
     #[error("start raft node")]
@@ -242,7 +242,7 @@ impl DiskBatch {
 }
 
 fn with_index((key, value): (Box<[u8]>, Box<[u8]>)) -> io::Result<(u64, Box<[u8]>)> {
-    let key: [u8; 8] = key[..].try_into().map_err(|_| invalid("the key of a log entry does not have 8 bytes"))?;
+    let key: [u8; 8] = key[..].try_into().map_err(|_| invalid("the key of a Raft log entry does not have 8 bytes"))?;
     Ok((u64::from_be_bytes(key), value))
 }
 

@@ -48,7 +48,7 @@ impl RaftLog {
             let entry = codec::decode_entry(&value).map_err(invalid)?;
             let follows = entries.last().is_none_or(|last| last.log_id.index + 1 == index);
             if entry.log_id.index != index || !follows {
-                return Err(invalid(format!("log entry {index} is missing or misplaced")));
+                return Err(invalid(format!("Raft log entry {index} is missing or misplaced")));
             }
             bytes += value.len();
             entries.push(entry);

@@ -194,7 +194,7 @@ impl ProposeError {
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// There is no majority, or the node lags far behind.
-    #[error("the raft group did not commit the log of this node within {timeout:?}")]
+    #[error("the raft group did not commit the Raft log of this node within {timeout:?}")]
     TimedOut { timeout: Duration },
     #[error("the raft node has stopped")]
     Stopped(#[source] Box<dyn std::error::Error + Send + Sync>),

@@ -40,7 +40,7 @@ impl RaftService {
         if cluster == self.cluster {
             return Ok(());
         }
-        tracing::warn!(asked = cluster, own = self.cluster, "a voter of another cluster was refused");
+        tracing::warn!(asked = cluster, own = self.cluster, "a voter of another cluster was rejected");
         Err(Status::permission_denied(format!("this is cluster {:?}, not {cluster:?}", self.cluster)))
     }
 
@@ -140,7 +140,7 @@ impl RaftRpc for RaftService {
         self.check_cluster(&cluster)?;
         let own = self.node.peer();
         if let Some(sender) = sender.filter(|sender| sender.name == own.name && sender.id != own.id.0) {
-            tracing::warn!(sender = sender.address, name = own.name, "another ruler with this node's id was refused");
+            tracing::warn!(sender = sender.address, name = own.name, "another ruler with this node's id was rejected");
             let message = format!("node id {} is in use by the ruler at {}", own.name, own.address);
             return Err(Status::already_exists(message));
         }

@@ -143,7 +143,7 @@ impl RaftStore {
     fn reopen(&self, unsynced: &DiskBatch) -> io::Result<()> {
         let db = Db::open_existing(Arc::clone(&self.directory)).map_err(|error| match error {
             OpenError::Io { source, .. } | OpenError::NoFreeSpace { source, .. } => source,
-            OpenError::Corrupt { source, .. } => io::Error::other(format!("its directory is damaged: {source}")),
+            OpenError::Corrupt { source, .. } => io::Error::other(format!("its directory is corrupt: {source}")),
             other => io::Error::other(other),
         })?;
         db.apply(unsynced)?;

@@ -80,7 +80,7 @@ pub enum TransportError {
     #[error("no reply within {timeout:?}")]
     TimedOut { timeout: Duration },
     /// The peer rejected the request. It is for another voter or cannot be decoded, or the peer is stopping.
-    #[error("the peer refused the request")]
+    #[error("the peer rejected the request")]
     Rejected(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 

@@ -44,7 +44,7 @@ pub enum ChangeVotersError {
     #[error("another change of voters is under way")]
     InProgress,
     /// The new voter did not receive the whole Raft log in time.
-    #[error("{peer} did not catch up with the log within {timeout:?}")]
+    #[error("{peer} did not catch up with the Raft log within {timeout:?}")]
     Lagging {
         peer: String,
         /// The time that the voter had to catch up.
@@ -54,7 +54,7 @@ pub enum ChangeVotersError {
     #[error("{peer} gets no vote: the leader does not reach it at {address}; check its --grpc.advertise-address")]
     Unreachable { peer: String, address: String },
     /// A voter with this name responded to the leader recently.
-    #[error("node id {name} is in use by voter {id}, which answered {silence:?} ago")]
+    #[error("node id {name} is in use by voter {id}, which responded {silence:?} ago")]
     InUse {
         name: String,
         id: VoterId,

@@ -44,16 +44,16 @@ impl DeliveryLoss {
     fn reason(self) -> &'static str {
         match self {
             DeliveryLoss::Backlog => "the destination was away for so long that the waiting samples exceed their limit",
-            DeliveryLoss::Unreadable => "records of the log are damaged or were deleted before they were read",
+            DeliveryLoss::Unreadable => "records of the WAL are corrupt or were deleted before they were read",
             DeliveryLoss::UnknownPosition => {
-                "remote_write.json was damaged, so a backlog from before the start is skipped"
+                "remote_write.json was corrupt, so a backlog from before the start is skipped"
             }
             DeliveryLoss::UnknownSeries => "the labels of their series are no longer known",
-            DeliveryLoss::Rejected => "the destination refuses them",
+            DeliveryLoss::Rejected => "the destination rejects them",
             DeliveryLoss::TooOld => "they are older than sample_age_limit",
             DeliveryLoss::CustomBuckets => "remote write 1.0 cannot express histograms with custom buckets",
-            DeliveryLoss::Unconfirmed => "the destination refuses them, and may not have them from an earlier request",
-            DeliveryLoss::Repeated => "the destination refuses them, and probably has them from an earlier request",
+            DeliveryLoss::Unconfirmed => "the destination rejects them, and may not have them from an earlier request",
+            DeliveryLoss::Repeated => "the destination rejects them, and probably has them from an earlier request",
         }
     }
 
@@ -113,7 +113,7 @@ impl FailureLog {
             let since = known.map_or(now, |known| known.since);
             state.failing = Some(OngoingFailure { since, error: error.to_owned(), logged_at: now });
             let FailureLog { remote_name, url, .. } = self;
-            warn!(remote_name, url, error, "remote write failed, it is tried again; samples wait in the log");
+            warn!(remote_name, url, error, "remote write failed, it is tried again; samples wait in the WAL");
         }
     }
 
@@ -145,7 +145,7 @@ impl FailureLog {
     /// Records that the destination has rejected a request with metadata.
     pub(crate) fn record_metadata_rejection(&self, error: &str) {
         self.state.lock().failing = None;
-        warn!(remote_name = self.remote_name, url = self.url, error, "the destination refused metadata");
+        warn!(remote_name = self.remote_name, url = self.url, error, "the destination rejected metadata");
     }
 
     pub(crate) fn dropped(&self, loss: DeliveryLoss, count: u64) {

@@ -136,8 +136,8 @@ entry_metrics! {
         enqueue_retries = "prometheus_remote_storage_enqueue_retries", "Total number of times enqueue has failed because a shards queue was full";
         bytes = "prometheus_remote_storage_bytes", "The total number of bytes of data (not metadata) sent by the queue after compression";
         metadata_bytes = "prometheus_remote_storage_metadata_bytes", "The total number of bytes of metadata sent by the queue after compression";
-        unconfirmed = "narthex_remote_write_unconfirmed_samples", "Samples, histograms and exemplars that the destination has refused, and may have from an earlier request";
-        lost_records = "narthex_forwarder_lost_records", "Records of the log that were damaged or deleted before an entry of remote_write has read them";
+        unconfirmed = "narthex_remote_write_unconfirmed_samples", "Samples, histograms and exemplars that the destination has rejected, and may have from an earlier request";
+        lost_records = "narthex_forwarder_lost_records", "Records of the WAL that were corrupt or deleted before an entry of remote_write has read them";
     }
     gauges {
         samples_pending: Gauge = "prometheus_remote_storage_samples_pending", "The number of samples pending in the queues shards to be sent to the remote storage";
@@ -151,7 +151,7 @@ entry_metrics! {
         shards_desired: Seconds = "prometheus_remote_storage_shards_desired", "The number of shards that the queues shard calculation wants to run based on the rate of samples in vs. samples out";
         shard_capacity: Gauge = "prometheus_remote_storage_shard_capacity", "The capacity of each shard of the queue used for parallel sending to the remote storage";
         samples_per_send_max: Gauge = "prometheus_remote_storage_max_samples_per_send", "The maximum number of samples to be sent, in a single request, to the remote storage";
-        backlog_bytes: Gauge = "narthex_forwarder_backlog_bytes", "Size of the log that an entry of remote_write still has to send";
+        backlog_bytes: Gauge = "narthex_forwarder_backlog_bytes", "Size of the WAL that an entry of remote_write still has to send";
     }
 }
 
@@ -194,13 +194,13 @@ impl SenderMetrics {
         let help = "Duration of send calls to the remote storage";
         r.register("prometheus_remote_storage_sent_batch_duration_seconds", help, self.sent_batch_duration.clone());
         let help =
-            "Total number of samples which were dropped after being read from the log before being sent, by reason";
+            "Total number of samples which were dropped after being read from the WAL before being sent, by reason";
         r.register("prometheus_remote_storage_samples_dropped", help, self.samples_dropped.clone());
         let help =
-            "Total number of exemplars which were dropped after being read from the log before being sent, by reason";
+            "Total number of exemplars which were dropped after being read from the WAL before being sent, by reason";
         r.register("prometheus_remote_storage_exemplars_dropped", help, self.exemplars_dropped.clone());
         let help =
-            "Total number of histograms which were dropped after being read from the log before being sent, by reason";
+            "Total number of histograms which were dropped after being read from the WAL before being sent, by reason";
         r.register("prometheus_remote_storage_histograms_dropped", help, self.histograms_dropped.clone());
         let help = "Samples in to remote storage, compare to samples out for queue managers";
         r.register("prometheus_remote_storage_samples_in", help, self.samples_in.clone());

@@ -348,7 +348,7 @@ impl SendState {
                     match read {
                         Ok((reader, backlog, read)) => self.finish_read(reader, backlog, read),
                         Err(e) => {
-                            error!(error = %e, "BUG: reading the log for remote write panicked");
+                            error!(error = %e, "BUG: reading the WAL for remote write panicked");
                             // The caller starts again from the remembered position.
                             sleep(READ_RETRY_INTERVAL).await;
                             return;
@@ -464,7 +464,7 @@ impl SendState {
                 self.skipped_to = next;
             }
             Some(EntryRead::Failed(error)) => {
-                failures.retried(&format!("read the log: {error}"));
+                failures.retried(&format!("read the WAL: {error}"));
                 self.next_read = Instant::now() + READ_RETRY_INTERVAL;
             }
         }

@@ -43,7 +43,7 @@ impl ReplyLimits {
     /// Reserves more memory. Fails after the deadline, and once any reply of the request has lacked memory.
     pub fn keep(&self, bytes: usize) -> Result<(), RpcError> {
         if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
-            return Err(RpcError("no answer in time".to_owned()));
+            return Err(RpcError("no response in time".to_owned()));
         }
         let kept = self.exceeded.get().map_or_else(|| self.memory.keep(bytes as u64), |exceeded| Err(*exceeded));
         kept.map_err(|exceeded| RpcError(self.exceeded.get_or_init(|| exceeded).to_string()))

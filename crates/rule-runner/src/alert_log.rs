@@ -36,13 +36,13 @@ const LOG_BYTES_MIN: u64 = 4 << 20;
 const QUEUE_MAX: usize = 256;
 
 #[derive(Debug, thiserror::Error)]
-#[error("open the log of alerts")]
+#[error("open the alert WAL")]
 pub struct AlertLogError(#[from] wal::Error);
 
 /// Why changes of alerts are not durable.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CommitError {
-    #[error("the log of alerts is closed")]
+    #[error("the alert WAL is closed")]
     Closed,
     #[error(transparent)]
     Write(Arc<wal::Error>),
@@ -115,7 +115,7 @@ impl AlertLog {
         if let Some(thread) = self.thread.lock().take()
             && thread.join().is_err()
         {
-            error!("the thread of the log of alerts panicked");
+            error!("the thread of the alert WAL panicked");
         }
     }
 }
@@ -133,11 +133,11 @@ impl Replay {
         match event {
             Event::Record { payload, .. } => {
                 if !self.record(&payload) {
-                    warn!("the log of alerts has a record that cannot be read; alerts go on without it");
+                    warn!("the alert WAL has a record that cannot be read; restoring alerts without it");
                 }
             }
             Event::Corruption { first, last, .. } => {
-                warn!(first, last, "the log of alerts is damaged; alerts go on from an older state");
+                warn!(first, last, "alert WAL is corrupt; restoring alerts from an older state");
             }
             Event::TornTail { .. } => {}
         }
@@ -210,7 +210,7 @@ impl Keeper {
             if let Err(e) = &written {
                 error!(
                     error = storage::chain(e),
-                    "writing the state of alerts failed; alerts go on, and may begin anew after a restart"
+                    "writing the state of alerts failed; alerts continue, but may lose their state after a restart"
                 );
             }
             let result = written.map_err(|e| CommitError::Write(Arc::new(e)));
@@ -275,7 +275,7 @@ impl Keeper {
         if let Err(e) = done {
             error!(
                 error = storage::chain(&e),
-                "writing the whole state of alerts failed; the log grows until it works"
+                "writing the whole state of alerts failed; the alert WAL grows until it works"
             );
         }
     }

@@ -233,7 +233,7 @@ impl RunnerShared {
         if let Some(log) = &self.log
             && let Err(error) = log.commit(changes).await
         {
-            warn!(error = storage::chain(&error), "alerts go on, and may begin anew after a restart");
+            warn!(error = storage::chain(&error), "alerts continue, but may lose their state after a restart");
         }
     }
 }

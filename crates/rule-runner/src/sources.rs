@@ -23,7 +23,7 @@ pub(crate) enum LoadError {
     Invalid(Vec<String>),
     #[error("rule_files have {0} groups, and a cluster evaluates at most {max}: join some of them", max = RuleGroups::GROUPS_MAX)]
     TooManyGroups(usize),
-    #[error("internal error: loading rules panicked, see the log")]
+    #[error("internal error: loading rules panicked, see the logs")]
     Panicked,
 }
 

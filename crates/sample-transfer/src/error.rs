@@ -13,7 +13,7 @@ pub enum Error {
     Send(#[from] httpclient::FetchError),
     #[error("{url} has sent nothing for {} seconds", .after.as_secs())]
     Timeout { url: String, after: Duration },
-    #[error("{url} answers with status {status}: {text}{}", advice(*.status, .text))]
+    #[error("{url} responds with status {status}: {text}{}", advice(*.status, .text))]
     Rejected { url: String, status: u16, text: String },
     #[error("read the response of {url}")]
     Body {
@@ -21,22 +21,22 @@ pub enum Error {
         #[source]
         source: httpclient::BodyError,
     },
-    #[error("{url} answers with unexpected text: {text:?}")]
+    #[error("{url} responds with unexpected text: {text:?}")]
     InvalidResponse { url: String, text: String },
     #[error("{url} is no endpoint of remote read: its response has the type {content_type:?}")]
     NotRemoteRead { url: String, content_type: String },
-    #[error("{url} cannot return series as they are stored; it must be a Narthex as new as this program")]
+    #[error("{url} cannot return series as they are stored; it must be a Narthex as new as this binary")]
     NotStored { url: String },
-    #[error("{url} does not answer like a server that takes blocks; check the URL")]
+    #[error("{url} does not respond like a server that takes blocks; check the URL")]
     NoUploads { url: String },
-    #[error("the server refuses the block {name}: {text}")]
+    #[error("the server rejects the block {name}: {text}")]
     BlockRejected { name: ulid::Ulid, text: String },
     #[error("decode a response of remote read")]
     Decode(#[from] read_protocol::DecodeError),
     /// Prometheus appends the text of an error to the stream.
     #[error("the response of {url} ends early{}{text}", if text.is_empty() { "" } else { ": " })]
     EndsEarly { url: String, text: String },
-    #[error("a limit of the server refuses even a small part of the samples {range}")]
+    #[error("a limit of the server rejects even a small part of the samples {range}")]
     Limit {
         range: TimeRange,
         #[source]

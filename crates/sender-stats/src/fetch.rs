@@ -48,7 +48,7 @@ pub enum ReceiverFetchError {
     /// The cluster map shows the node as down, so it was not called.
     #[error("it is down")]
     Down,
-    #[error("it does not answer: {0}")]
+    #[error("it does not respond: {0}")]
     Failed(String),
 }
 

@@ -185,7 +185,7 @@ impl Shared {
         }
         *reported_at = Some(Instant::now());
         let Shared { address, max, .. } = self;
-        warn!(address, connections_max = max, "all connections are taken; only probes are answered on further ones");
+        warn!(address, connections_max = max, "all connections are taken; only probes are served on further ones");
         let problem = Problem::warning(
             ProblemName::ConnectionsExhausted,
             address,

@@ -316,7 +316,7 @@ impl Connection {
             Ok(Ok(stream)) => self.serve_stream(stream, draining).await,
             Ok(Err(e)) => match e.get_ref().and_then(|cause| cause.downcast_ref()) {
                 Some(rustls::Error::InvalidCertificate(_)) if rejected_certificates.admit(Instant::now()) => {
-                    warn!(%peer, error = %e, "client certificate refused");
+                    warn!(%peer, error = %e, "client certificate rejected");
                 }
                 _ => debug!(%peer, error = %e, "TLS handshake failed"),
             },

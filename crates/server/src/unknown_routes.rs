@@ -51,7 +51,7 @@ fn missing_api(path: &str) -> Option<(&'static str, &'static str)> {
             ("Narthex takes remote write at /api/v1/write", "Change the URL at the sender.")
         }
         "/api/v1/backup" => ("backups need --web.enable-backup-api", IN_CLUSTER),
-        "/api/v1/status/retention" => ("this process deletes no blocks", "In a cluster, ask a querier or a compactor."),
+        "/api/v1/status/retention" => ("this process deletes no blocks", "In a cluster, use a querier or a compactor."),
         "/api/v2/alerts" => ("Narthex is no Alertmanager", "Send alerts to an Alertmanager."),
         _ if path.strip_prefix("/api/v1/upload/").is_some_and(|rest| rest == "limits" || rest.ends_with("/start")) => {
             ("upload of blocks needs --web.enable-block-upload", IN_CLUSTER)

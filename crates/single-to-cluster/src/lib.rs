@@ -38,7 +38,7 @@ pub enum Error {
     Alerts(#[from] rule_runner::AlertLogError),
     #[error(transparent)]
     Samples(TakeoverCause),
-    #[error("put the history into the bucket of --objstore.config-file")]
+    #[error("put the blocks into the bucket of --objstore.config-file")]
     Bucket(#[from] bucket::Error),
     #[error(
         "the directory is older than the state in the bucket, as after a snapshot of the disk was put back. Start it as one \

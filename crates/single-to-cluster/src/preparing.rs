@@ -58,7 +58,7 @@ async fn store(
     let from = storage.to_owned();
     let to = scratch.clone();
     let copied = spawn_blocking(move || copy_opened(&from, &to)).await.unwrap_or_else(|e| Err(e.into()));
-    copied.map_err(data_dir::Error::io("copy the log and the head to", &scratch))?;
+    copied.map_err(data_dir::Error::io("copy the WAL and the head to", &scratch))?;
     let voter = single::open(&scratch, incarnation, Features::default()).await?;
     let map = voter.map().borrow().clone();
     let rules = voter.stored_rules().borrow().clone();

@@ -244,7 +244,7 @@ impl<T> Source<T> {
                 Poll::Ready(Some(Ok(batch))) => {
                     for series in &batch {
                         if self.before.is_some_and(|before| series.id <= before) {
-                            let what = "the answer of a source".to_owned();
+                            let what = "the response of a source".to_owned();
                             let reason = format!("series {:?} is out of order", series.id);
                             return Poll::Ready(Err(SelectError::Unreadable { what, reason }));
                         }

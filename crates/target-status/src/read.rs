@@ -15,13 +15,13 @@ pub enum ReadError {
     #[error("{0}")]
     Rejected(String),
     /// The response is not JSON.
-    #[error("the answer is not JSON: {0}")]
+    #[error("the response is not JSON: {0}")]
     Json(String),
     /// A member is missing or has the wrong type.
-    #[error("{0:?} in the answer is missing or not what it should be")]
+    #[error("{0:?} in the response is missing or not what it should be")]
     Member(&'static str),
     /// The JSON does not fit the type of the response.
-    #[error("the answer is invalid: {0}")]
+    #[error("the response is invalid: {0}")]
     Type(String),
 }
 

@@ -99,16 +99,16 @@ fn answers_are_read_as_they_were() {
 #[test]
 fn half_an_answer_is_none() {
     for (text, expected) in [
-        ("{", "the answer is not JSON: EOF while parsing an object at line 1 column 1"),
-        ("{}", "\"status\" in the answer is missing or not what it should be"),
-        (r#"{"status":"success"}"#, "\"data\" in the answer is missing or not what it should be"),
+        ("{", "the response is not JSON: EOF while parsing an object at line 1 column 1"),
+        ("{}", "\"status\" in the response is missing or not what it should be"),
+        (r#"{"status":"success"}"#, "\"data\" in the response is missing or not what it should be"),
         (
             r#"{"status":"success","data":{"activeTargets":[]}}"#,
-            "the answer is invalid: missing field `droppedTargets` at line 1 column 47",
+            "the response is invalid: missing field `droppedTargets` at line 1 column 47",
         ),
         (
             r#"{"status":"success","data":{"activeTargets":[{}],"droppedTargets":[]}}"#,
-            "the answer is invalid: missing field `discoveredLabels` at line 1 column 47",
+            "the response is invalid: missing field `discoveredLabels` at line 1 column 47",
         ),
     ] {
         assert_eq!(read::targets(text).unwrap_err().to_string(), expected, "{text}");

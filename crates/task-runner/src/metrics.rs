@@ -21,7 +21,7 @@ impl Metrics {
             "Tasks of queries that this node completed",
             self.completed.clone(),
         );
-        registry.register("narthex_tasks_busy", "Tasks refused for lack of threads or memory", self.busy.clone());
+        registry.register("narthex_tasks_busy", "Tasks rejected for lack of threads or memory", self.busy.clone());
         registry.register("narthex_tasks_declined", "Tasks not completed for another reason", self.declined.clone());
         registry.register("narthex_tasks_cpu_seconds", "CPU time of evaluating tasks", self.cpu_seconds.clone());
     }

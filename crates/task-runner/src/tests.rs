@@ -162,7 +162,7 @@ async fn the_querier_runs_a_task_whose_store_cannot_reach_a_head() {
     close_hours(&mut fake.world(), 4);
     fake.world().stores_are_cut_off = true;
     let places = check(&evaluator(&fake).with_pushdown(Pushdown::Unsliced)).await;
-    assert_eq!(places, [["no quorum of its replicas answered"; 2]]);
+    assert_eq!(places, [["no quorum of its replicas responded"; 2]]);
 }
 
 #[tokio::test]

@@ -189,7 +189,7 @@ impl Access {
             TenancyMode::Off if file.switched_off => info!("tenants are switched off"),
             TenancyMode::Paused(_) if file.switched_off => info!("switched_off waits until no node has tenants on"),
             TenancyMode::Paused(TenancyPause::FileMissing) => {
-                error!("{}: it refuses reads and writes", Denial::FileMissing)
+                error!("{}: it rejects reads and writes", Denial::FileMissing)
             }
             TenancyMode::Off | TenancyMode::NoMap | TenancyMode::Paused(TenancyPause::Waiting) => {}
         }

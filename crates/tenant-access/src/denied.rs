@@ -46,7 +46,7 @@ pub enum Denial {
     RoutingWaits,
     #[error("the tenant {0} is not in the tenants file")]
     UnknownTenant(TenantId),
-    #[error("the token lacks the right {}", .0.as_str())]
+    #[error("the token lacks the permission {}", .0.as_str())]
     MissingPermission(Permission),
     #[error("this route is for operators: users of --web.config.file, and holders of operator_tokens")]
     NotOperator,

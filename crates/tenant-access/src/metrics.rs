@@ -20,7 +20,7 @@ impl AccessMetrics {
         metrics.register(|r| {
             let help = "Whether the last reload of the tenants file was successful";
             r.register("narthex_tenants_last_reload_successful", help, all.reload_successful.clone());
-            let help = "Requests that were refused because of their tenant, token or route";
+            let help = "Requests that were rejected because of their tenant, token or route";
             r.register("narthex_tenants_denied_requests", help, all.denied.clone());
         });
         all

@@ -40,7 +40,7 @@ pub enum ReloadError {
     Enable(Cause),
     #[error("listen for SIGHUP")]
     Signal(#[source] std::io::Error),
-    #[error("internal error: loading --tenants.file panicked, see the log")]
+    #[error("internal error: loading --tenants.file panicked, see the logs")]
     Panicked,
 }
 

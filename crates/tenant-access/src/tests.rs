@@ -150,11 +150,11 @@ async fn a_token_gives_its_rights_at_its_tenant() {
             ("GET /prometheus/config/v1/rules", &[READER], 200, "tenant a "),
             ("POST /config/v1/rules/n", &[WRITER], 200, "tenant a "),
             ("POST /api/v1/push", &[WRITER], 200, "tenant a "),
-            ("POST /api/v1/push", &[READER], 403, "lacks the right write"),
-            ("POST /otlp/v1/metrics", &[READER], 403, "lacks the right write"),
-            ("DELETE /prometheus/config/v1/rules/n", &[READER], 403, "lacks the right rules"),
-            ("POST /api/v1/admin/tsdb/delete_series", &[WRITER], 403, "lacks the right admin"),
-            ("GET /api/v1/status/limits", &[WRITER], 403, "lacks the right read"),
+            ("POST /api/v1/push", &[READER], 403, "lacks the permission write"),
+            ("POST /otlp/v1/metrics", &[READER], 403, "lacks the permission write"),
+            ("DELETE /prometheus/config/v1/rules/n", &[READER], 403, "lacks the permission rules"),
+            ("POST /api/v1/admin/tsdb/delete_series", &[WRITER], 403, "lacks the permission admin"),
+            ("GET /api/v1/status/limits", &[WRITER], 403, "lacks the permission read"),
             (QUERY, &[READER, (ORG, "b")], 403, "another tenant"),
             (QUERY, &[READER, (ORG, "a|b")], 403, "another tenant"),
             (QUERY, &[READER, (ORG, "unknown")], 403, "another tenant"),
@@ -419,10 +419,10 @@ async fn an_operator_token_has_its_rights_at_every_tenant_and_on_the_routes_of_o
     let operator = (AUTH, "Bearer operates");
     let cases: &[(&str, Headers<'_>, u16, &str)] = &[
         ("GET /api/v1/status/cluster", &[operator], 200, "operator anonymous"),
-        ("POST /-/quit", &[operator], 403, "lacks the right admin"),
+        ("POST /-/quit", &[operator], 403, "lacks the permission admin"),
         (QUERY, &[operator, (ORG, "b")], 200, "operator b "),
         (QUERY, &[operator, (ORG, "@all")], 200, "operator a|anonymous|b "),
-        ("POST /api/v1/write", &[operator, (ORG, "b")], 403, "lacks the right write"),
+        ("POST /api/v1/write", &[operator, (ORG, "b")], 403, "lacks the permission write"),
     ];
     node.check(NotNeeded, cases).await;
     node.check(Missing, cases).await;
@@ -481,7 +481,7 @@ async fn while_files_differ_a_rejection_by_the_file_is_a_503() {
         let cases: &[(&str, Headers<'_>, u16, &str)] = &[
             ("POST /api/v1/write", new_token, unknown, "is wrong"),
             ("POST /api/v1/write", &[(ORG, "new")], forbidden, "not in the tenants file"),
-            ("POST /api/v1/write", &[READER], forbidden, "lacks the right"),
+            ("POST /api/v1/write", &[READER], forbidden, "lacks the permission"),
             ("POST /api/v1/write", &[WRITER], 200, "tenant a"),
             ("GET /api/v1/status/cluster", &[READER], 403, "for operators"),
         ];

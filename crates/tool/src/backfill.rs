@@ -43,7 +43,7 @@ enum Error {
     Input(String),
     #[error(transparent)]
     Transfer(#[from] sample_transfer::Error),
-    #[error("read the answer of the server")]
+    #[error("read the response of the server")]
     Response(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("the server does not return native histograms exactly: upgrade it")]
     OldServer,

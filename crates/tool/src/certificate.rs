@@ -57,7 +57,7 @@ pub fn write(folder: &Path, name: &str, now: TimestampMs) -> Result<String, Cert
     }
     Ok(format!(
         "{done} in {}. Whoever has its key can change the cluster.\n\
-         Copy the folder to each machine, and give every node --grpc.config.file={}\n",
+         Copy the folder to each node, and give every node --grpc.config.file={}\n",
         folder.display(),
         config.display()
     ))

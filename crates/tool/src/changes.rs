@@ -43,7 +43,7 @@ impl ChangesOptions {
             Ok(response) => response,
             Err(problem) if problem.starts_with("client_error: client error: 404") => {
                 return console
-                    .fail("the server lists no changes; it must be one process or a querier, as new as this program");
+                    .fail("the server lists no changes; it must be one process or a querier, as new as this binary");
             }
             Err(problem) => return console.fail(printable(&problem)),
         };

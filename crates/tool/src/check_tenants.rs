@@ -94,7 +94,7 @@ fn warnings(file: &TenantsFile) -> Vec<String> {
         warnings.push(format!("without `enabled: true`, `retention: {retention}` has no effect"));
     }
     if file.trust_header && file.tenants.values().any(|tenant| !tenant.tokens.is_empty()) {
-        warnings.push("with `trust_header: true`, X-Scope-OrgID gives all rights without a token".to_owned());
+        warnings.push("with `trust_header: true`, X-Scope-OrgID gives all permissions without a token".to_owned());
     }
     if file.exposes_source_tenants() {
         let warning = "the default tenant has allowed_source_tenants: without `require_tenant: true` or \

@@ -218,7 +218,7 @@ impl PreviewRules {
             (Some(interval), Some(firings), Some(firing_seconds)) => {
                 Ok(Preview { interval: duration(interval), firings, firing_seconds, json, warnings })
             }
-            _ => Err("bad_response: the answer is no preview".to_owned()),
+            _ => Err("bad_response: the response is no preview".to_owned()),
         }
     }
 }

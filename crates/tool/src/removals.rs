@@ -8,11 +8,11 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RemovalsError {
-    #[error("{0} announces no removals; it must be one process, a querier or a compactor, as new as this program")]
+    #[error("{0} announces no removals; it must be one process, a querier or a compactor, as new as this binary")]
     NotServed(String),
     #[error(transparent)]
     Request(#[from] sample_transfer::Error),
-    #[error("read the answer of the server")]
+    #[error("read the response of the server")]
     Response(#[from] serde_json::Error),
 }
 

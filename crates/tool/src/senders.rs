@@ -11,11 +11,11 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SendersError {
-    #[error("{0} lists no senders; it must be one process or a querier, as new as this program")]
+    #[error("{0} lists no senders; it must be one process or a querier, as new as this binary")]
     NotServed(String),
     #[error(transparent)]
     Request(#[from] sample_transfer::Error),
-    #[error("read the answer of the server")]
+    #[error("read the response of the server")]
     Response(#[from] serde_json::Error),
 }
 

@@ -18,11 +18,11 @@ pub struct UsageRequest<'a> {
 
 #[derive(Debug, thiserror::Error)]
 pub enum UsageError {
-    #[error("{0} records no usage; it must be one process or a querier, as new as this program")]
+    #[error("{0} records no usage; it must be one process or a querier, as new as this binary")]
     NotServed(String),
     #[error(transparent)]
     Request(#[from] sample_transfer::Error),
-    #[error("read the answer of the server")]
+    #[error("read the response of the server")]
     Response(#[from] serde_json::Error),
     #[error("the metric {0:?} has no recent series")]
     NoMetric(String),

@@ -60,7 +60,7 @@ impl Collector {
     pub(crate) async fn send(&self, message: Vec<u8>) -> Result<Rejected, Cause> {
         let TracingConfig { endpoint, timeout, .. } = &self.config;
         let sent = tokio::time::timeout(timeout.to_std(), self.post(message)).await;
-        sent.map_err(|_| format!("{endpoint} does not answer within {timeout}"))?
+        sent.map_err(|_| format!("{endpoint} does not respond within {timeout}"))?
     }
 
     async fn post(&self, mut body: Vec<u8>) -> Result<Rejected, Cause> {
@@ -75,7 +75,7 @@ impl Collector {
         }
         let mut response = self.client.send(Method::POST, &self.url, &self.headers, body.into()).await?;
         if !response.status().is_success() {
-            return Err(format!("{endpoint} answers {}", response.status()).into());
+            return Err(format!("{endpoint} responds with {}", response.status()).into());
         }
         // The status of gRPC follows the body.
         let mut message = Vec::new();
@@ -86,7 +86,7 @@ impl Collector {
             message = grpc_message(&message).unwrap_or_default();
         }
         match response.header(&HeaderName::from_static("grpc-status")) {
-            code if *is_grpc && code != "0" => Err(format!("{endpoint} answers with the gRPC status {code:?}").into()),
+            code if *is_grpc && code != "0" => Err(format!("{endpoint} responds with the gRPC status {code:?}").into()),
             _ => Ok(partial_success(&message).unwrap_or_default()),
         }
     }
@@ -141,7 +141,8 @@ pub(crate) mod tests {
         process::task::spawn_short(
             axum::serve(listener, axum::Router::new().route(GRPC_PATH, post(export))).into_future(),
         );
-        for (key, error) in [("right", None), ("wrong", Some(format!("{address} answers with the gRPC status \"16\"")))]
+        for (key, error) in
+            [("right", None), ("wrong", Some(format!("{address} responds with the gRPC status \"16\"")))]
         {
             let collector =
                 Collector::new(&config(&format!("endpoint: '{address}', headers: {{key: {key}}}"))).unwrap();

@@ -14,7 +14,7 @@ const FILE: &str = "usage.json";
 pub enum UsageFileError {
     #[error("{FILE}: {0}")]
     Io(#[from] io::Error),
-    #[error("{FILE} is damaged: {0}")]
+    #[error("{FILE} is corrupt: {0}")]
     Corrupt(#[from] serde_json::Error),
 }
 

@@ -76,7 +76,7 @@ pub(crate) fn for_sum(
     };
     let Some(days) = days else {
         rule.help += " Keep the parts as long as now: it is not known how far back they are read. If version 0.4 has \
-                      recorded the uses, ask for those since the upgrade, once your rarest query has run again.";
+                      recorded the uses, request those since the upgrade, once your rarest query has run again.";
         return vec![rule];
     };
     let help = format!(

@@ -66,7 +66,7 @@ pub enum Error {
     Version { path: PathBuf },
     /// An earlier sync failed. It is unknown what the kernel has written, so the WAL accepts no records until it is
     /// opened again.
-    #[error("a sync of the log failed; the log accepts no records until a restart")]
+    #[error("a sync of the WAL failed; the WAL accepts no records until a restart")]
     Poisoned,
 }
 

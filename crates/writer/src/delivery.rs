@@ -304,7 +304,7 @@ impl<'a> WriteDelivery<'a> {
             Some(FailureReason::Deadline) => {
                 let why = replies.unavailable.map_or_else(String::new, |why| format!(" ({why})"));
                 let deadline = limits.in_flight.deadline;
-                AppendError::Unavailable(format!("not enough replicas have answered within {deadline}{why}"))
+                AppendError::Unavailable(format!("not enough replicas have responded within {deadline}{why}"))
             }
             Some(FailureReason::Unavailable | FailureReason::Rejected) => AppendError::Unavailable(
                 replies.unavailable.unwrap_or_else(|| "not enough replicas accept samples".to_owned()),

@@ -68,7 +68,7 @@ impl Collector for WriterMetrics {
             rejections.get_or_create(&Reason { reason: rejection.as_str() }).inc_by(count);
         }
         let name = "narthex_writer_refusals";
-        let help = "Answers of replicas that did not take a batch, by reason";
+        let help = "Responses of replicas that rejected a batch, by reason";
         rejections.encode(encoder.encode_descriptor(name, help, None, rejections.metric_type())?)?;
         let outstanding = Family::<Replica, Gauge>::default();
         for (replica, bytes) in stats.outstanding_bytes {

@@ -313,7 +313,7 @@ impl Writer {
             Origin::Sender(_) | Origin::Other => (Coalesce::Yes, None),
         };
         let mut when_full = WhenFull::AssumeKnown;
-        let mut failure = "a replica keeps asking for definitions of series that the request no longer has";
+        let mut failure = "a replica keeps requesting definitions of series that the request no longer has";
         for _ in 0..ATTEMPTS_MAX {
             let of_cluster = self.outgoing.routing().map_err(|e| AppendError::Unavailable(e.to_string()))?;
             let routing = of_cluster.for_tenant(tenant);

@@ -61,7 +61,7 @@ enum ApiError {
     Contents(#[from] ContentsError),
     #[error("{}", bucket_message(.0))]
     Bucket(#[from] bucket::Error),
-    #[error("the server cannot read the meta.json of the block; its log has the cause")]
+    #[error("the server cannot read the meta.json of the block; its logs have the cause")]
     Meta(#[from] block::ReadError),
 }
 

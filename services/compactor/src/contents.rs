@@ -42,7 +42,7 @@ pub(crate) enum ContentsError {
     NotKnownYet,
     #[error("blocks were deleted during each listing of the bucket")]
     Changing,
-    #[error("the meta.json of a block cannot be read; the log names it")]
+    #[error("the meta.json of a block cannot be read; the logs name it")]
     UnknownBlock,
 }
 
@@ -172,7 +172,7 @@ impl BackupSource {
 pub(crate) fn bucket_message(error: &bucket::Error) -> String {
     match error {
         bucket::Error::WrongBucket { .. } | bucket::Error::Moving => error.to_string(),
-        _ => "the server cannot read its bucket; its log has the cause".to_owned(),
+        _ => "the server cannot read its bucket; its logs have the cause".to_owned(),
     }
 }
 

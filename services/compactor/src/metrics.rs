@@ -53,7 +53,7 @@ impl Metrics {
         }
         let gauges = [
             ("narthex_compactor_pending_merges", "Merges that are due", &self.pending_merges),
-            ("narthex_compactor_skipped_blocks", "Damaged blocks that are not merged", &self.skipped_blocks),
+            ("narthex_compactor_skipped_blocks", "Corrupt blocks that are not merged", &self.skipped_blocks),
             (
                 "narthex_compactor_last_round_timestamp_seconds",
                 "When the bucket was last looked through without an error",

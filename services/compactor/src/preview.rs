@@ -72,7 +72,7 @@ enum PreviewError {
     Json,
     #[error(transparent)]
     Selector(#[from] SelectorError),
-    #[error("the server cannot read its bucket; its log has the cause")]
+    #[error("the server cannot read its bucket; its logs have the cause")]
     Bucket(#[from] bucket::Error),
 }
 

@@ -304,7 +304,7 @@ impl StateStatus {
         let is_failing = self.error.is_some() || self.current_instant.elapsed() >= ClusterState::FRESH_FOR.to_std();
         if is_failing && self.current_at + ClusterState::FRESH_FOR <= now {
             let since = date::format(self.current_at);
-            let error = self.error.as_deref().unwrap_or("no answer");
+            let error = self.error.as_deref().unwrap_or("no response");
             let description = format!(
                 "The bucket's copy of deletions and stored rule groups was not updated since {since}: {error}."
             );

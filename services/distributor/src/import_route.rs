@@ -165,7 +165,7 @@ impl Parameters {
         }
         match self.labels.first() {
             Some((name, value)) if name == "job" && !value.is_empty() => Ok(()),
-            _ => Err("the path must go on with /metrics/job/NAME".to_owned()),
+            _ => Err("the path must continue with /metrics/job/NAME".to_owned()),
         }
     }
 

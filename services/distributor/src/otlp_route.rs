@@ -190,7 +190,7 @@ impl OtlpReceiver {
         logged.retain(|_, at| (DurationMs::ZERO..LOG_INTERVAL).contains(&(now - *at)));
         if !logged.contains_key(tenant) {
             logged.insert(tenant.clone(), now);
-            tracing::warn!(%tenant, sender = %client, reason, "points of OTLP refused");
+            tracing::warn!(%tenant, sender = %client, reason, "points of OTLP rejected");
         }
     }
 

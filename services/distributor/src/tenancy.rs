@@ -97,7 +97,7 @@ impl TenantStates {
             let name = "narthex_distributor_tenant_received_samples";
             r.register(name, "Samples of a tenant that were acknowledged", received.clone());
             let name = "narthex_distributor_tenant_rejected_samples";
-            r.register(name, "Samples of a tenant that were refused for good, by reason", rejected_samples.clone());
+            r.register(name, "Samples of a tenant that were permanently rejected, by reason", rejected_samples.clone());
             let name = "narthex_distributor_tenant_refused_requests";
             r.register(
                 name,

@@ -186,9 +186,9 @@ async fn what_is_rejected_for_good_is_told_in_prometheus_words() {
     let (status, _, text) = post(&taking, request(&[-4 * HOUR, 0, -5 * HOUR, HOUR])).await;
     assert_eq!(status, 400);
     let parts: Vec<&str> = text.split("; ").collect();
-    assert!(parts[0].starts_with("out of bounds: 2 samples refused: sample at 20"), "{text}");
+    assert!(parts[0].starts_with("out of bounds: 2 samples rejected: sample at 20"), "{text}");
     assert!(parts[0].contains("Z is older than 20") && parts[0].contains("Z for series {"), "times are dates: {text}");
-    assert!(parts[1].starts_with("out of bounds: timestamp is too far in the future: 1 samples refused: "), "{text}");
+    assert!(parts[1].starts_with("out of bounds: timestamp is too far in the future: 1 samples rejected: "), "{text}");
     assert!(parts[1].ends_with(" (1 samples of the request are stored)\n"), "{text}");
 }
 
@@ -333,8 +333,8 @@ async fn a_response_to_2_0_reports_written_counts_and_rejections() {
             &[(&[1, 2][..], &[0][..]), (&[1, 9][..], &[0, 0][..])][..],
             400,
             "1 0 0",
-            "2 samples refused: parsing labels for series [1 9]: labelRefs 1 (name) = 9 (value) outside of symbols table \
-             (size 5) (1 samples of the request are stored)\n",
+            "2 samples rejected: parsing labels for series [1 9]: labelRefs 1 (name) = 9 (value) outside of symbols \
+             table (size 5) (1 samples of the request are stored)\n",
         ),
     ] {
         let got = post_2(&taking, request_2(symbols, series)).await;

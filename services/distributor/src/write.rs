@@ -220,7 +220,7 @@ impl Distributor {
             let name = "narthex_distributor_received_samples";
             r.register(name, "Samples that were acknowledged", samples.clone());
             let name = "narthex_distributor_rejected_samples";
-            r.register(name, "Samples that were refused for good, by reason", rejected.clone());
+            r.register(name, "Samples that were permanently rejected, by reason", rejected.clone());
         });
         let workers = Workers::new(writer.clone(), &limits, &tenancy.tenants);
         let budget = FairBudget::new(process.memory.budget(MemoryPurpose::Writes), tenancy.tenants.clone());
@@ -629,14 +629,14 @@ pub(crate) fn rejections_text(message: WriteMessage, outcome: &AppendOutcome) ->
         }
         several => {
             let each = |r: &&Rejection| match text_of(r) {
-                same if same == r.example => format!("{} samples refused: {}", r.sample_count, r.describe()),
-                words => format!("{words}: {} samples refused: {}", r.sample_count, r.describe()),
+                same if same == r.example => format!("{} samples rejected: {}", r.sample_count, r.describe()),
+                words => format!("{words}: {} samples rejected: {}", r.sample_count, r.describe()),
             };
             let all: Vec<String> = several.iter().map(each).collect();
             format!("{} ({} samples of the request are stored)", all.join("; "), outcome.stored_samples)
         }
     };
-    tracing::debug!(why, "samples refused");
+    tracing::debug!(why, "samples rejected");
     Some(why)
 }
 

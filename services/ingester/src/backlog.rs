@@ -115,7 +115,7 @@ fn takes_writes(map: &ClusterMap) -> bool {
 fn save(file: PathBuf, text: String) -> JoinHandle<()> {
     tokio::task::spawn_blocking(move || {
         if let Err(error) = RealDisk.replace(&file, text.as_bytes()) {
-            warn!(%error, file = %file.display(), "write outages failed: after a restart, their backlog may be refused");
+            warn!(%error, file = %file.display(), "write outages failed: after a restart, their backlog may be rejected");
         }
     })
 }

@@ -57,7 +57,7 @@ type Step = closer::CloserStep<Arc<batch::Batch>>;
 /// Why a range was not closed.
 #[derive(Debug, thiserror::Error)]
 pub enum CloseError {
-    #[error("log a change")]
+    #[error("write a change to the WAL")]
     Wal(#[from] WalFailed),
     #[error("use bucket")]
     Bucket(#[from] bucket::Error),
@@ -93,7 +93,7 @@ pub enum CloseError {
     )]
     MissingBlock { start: TimestampMs, block: Ulid },
     /// Chunk files are corrupt, and a restart can restore the samples from the WAL.
-    #[error("samples of the range at {start} cannot be read, but the log has them; restart to restore them")]
+    #[error("samples of the range at {start} cannot be read, but the WAL has them; restart to restore them")]
     NeedsRestart { start: TimestampMs },
     #[error("a task failed: {0}")]
     Task(#[from] tokio::task::JoinError),

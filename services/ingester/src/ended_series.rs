@@ -95,7 +95,7 @@ impl EndedSeries {
     }
 
     fn read_file(&self, path: &Path, index: &mut HashMap<SeriesId, Place>) -> io::Result<()> {
-        let corrupt = || io::Error::other("the file is damaged");
+        let corrupt = || io::Error::other("the file is corrupt");
         let file = self.disk.open(path)?;
         let bytes = file.bytes(0, usize::try_from(file.len()?).map_err(io::Error::other)?)?;
         let (all, checksum) = bytes.split_last_chunk().ok_or_else(corrupt)?;

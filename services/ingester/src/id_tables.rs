@@ -143,7 +143,7 @@ impl TableWriter {
             written = written.and_then(|()| table.sync(&self.files));
         }
         if let Err(error) = written {
-            warn!(error = chain(&error), "write table of ids failed: the log takes more bytes for a while");
+            warn!(error = chain(&error), "write table of ids failed: the WAL takes more bytes for a while");
             // After a failed sync, the content of a file is unknown, so the table ends here.
             table.abandon(&self.files);
             self.memory.force(0);
@@ -225,7 +225,7 @@ impl Table {
             let path = files.path(self.first, copy);
             let bytes = files.disk.open(&path).and_then(|file| file.len());
             if bytes.map_or_else(|error| error.kind() == ErrorKind::NotFound, |bytes| bytes < ids.len() as u64) {
-                warn!(file = %path.display(), "a file that the log needs was deleted or cut; writing it again");
+                warn!(file = %path.display(), "a file that the WAL needs was deleted or cut; writing it again");
                 files.disk.replace(&path, ids).map_err(io_error("write", &path))?;
                 *file = files.disk.open(&path).map_err(io_error("open", &path))?;
             }

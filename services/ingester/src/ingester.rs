@@ -67,22 +67,22 @@ const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 pub enum OpenError {
     #[error("open head")]
     Head(#[from] head::Error),
-    #[error("open log")]
+    #[error("open the WAL")]
     Wal(#[from] wal::Error),
     /// Usually the snapshot is from another version.
     #[error("read the replica's state in the snapshot")]
     State(#[from] DecodeError),
-    #[error("the log was written by another version of Narthex; start that version again (no files were changed)")]
+    #[error("the WAL was written by another version of Narthex; start that version again (no files were changed)")]
     Version(#[from] RecordError),
     #[error(
-        "the log needs {} or its copy that ends with -b, and both are missing: put them back. To start without the \
+        "the WAL needs {} or its copy that ends with -b, and both are missing: put them back. To start without the \
          samples that depend on them, create an empty file of that name",
         path.display()
     )]
     MissingTable { path: PathBuf },
     /// A member of a larger group has lost data that it acknowledged. The caller must move the data away, so that the
     /// node comes back with an empty directory as a new incarnation.
-    #[error("the data directory is damaged, and the node cannot continue as the same replica")]
+    #[error("the data directory is corrupt, and the node cannot continue as the same replica")]
     Corrupt(#[from] DirectoryCorruption),
     /// `wanted` is the group in the cluster map.
     #[error("the data directory belongs to group {found}, not {wanted}")]

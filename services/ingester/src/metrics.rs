@@ -55,13 +55,13 @@ impl Collector for IngesterMetrics {
         let in_flight = status.in_flight_bytes as u64;
         gauge("narthex_ingester_in_flight_bytes", "Bytes of batches that are not acknowledged yet", in_flight)?;
         let failing = u64::from(status.wal_failure.is_some());
-        gauge("narthex_ingester_log_failing", "1 while the log takes no samples", failing)?;
+        gauge("narthex_ingester_log_failing", "1 while the WAL accepts no samples", failing)?;
         let wal_wait = self.ingester.shared.wal_wait().as_secs();
-        gauge("narthex_ingester_log_wait_seconds", "Age of the write to the log that is under way", wal_wait)?;
+        gauge("narthex_ingester_log_wait_seconds", "Age of the write to the WAL that is under way", wal_wait)?;
         let upload_wait = self.ingester.uploading.age().as_secs();
         gauge("narthex_ingester_upload_wait_seconds", "Age of the upload of a range that is under way", upload_wait)?;
-        gauge("narthex_ingester_log_bytes", "Bytes of the log's files", status.wal_bytes)?;
-        gauge("prometheus_tsdb_wal_storage_size_bytes", "Bytes of the log's files", status.wal_bytes)?;
+        gauge("narthex_ingester_log_bytes", "Size of the WAL files", status.wal_bytes)?;
+        gauge("prometheus_tsdb_wal_storage_size_bytes", "Size of the WAL files", status.wal_bytes)?;
         let limits = self.ingester.limit_status();
         gauge("narthex_ingester_owned_series", "Series in the partitions that the group owns", limits.series)?;
         gauge(
@@ -85,7 +85,7 @@ impl Collector for IngesterMetrics {
             time("prometheus_tsdb_head_min_time_seconds", "First time in the head", mint.0.div_euclid(1000))?;
             time("prometheus_tsdb_head_max_time_seconds", "Last time in the head", maxt.0.div_euclid(1000))?;
         }
-        let help = "Positions of a peer's log that are not durably held here, by its last list";
+        let help = "Positions of a peer's WAL that are not durably held here, by its last list";
         let name = "narthex_ingester_peer_behind_positions";
         let mut behind = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         let help = "When a pull from a peer last came to its end";
@@ -107,7 +107,7 @@ impl Collector for IngesterMetrics {
         let help = "Snapshots of the head that failed";
         failed.encode(encoder.encode_descriptor(name, help, None, failed.metric_type())?)?;
         let conflicts = ConstCounter::new(status.conflicts);
-        let help = "Batches refused because they define an id under which other labels are held";
+        let help = "Batches rejected because they define an id under which other labels are held";
         let name = "narthex_ingester_conflicting_batches";
         conflicts.encode(encoder.encode_descriptor(name, help, None, conflicts.metric_type())?)?;
         let mut counter = |name: &str, help: &str, count: u64| {
@@ -115,7 +115,7 @@ impl Collector for IngesterMetrics {
             metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
         };
         let syncs = self.ingester.shared.syncs.load(Ordering::Relaxed);
-        counter("narthex_ingester_log_syncs", "Writes to the log that waited for the disk", syncs)?;
+        counter("narthex_ingester_log_syncs", "Writes to the WAL that waited for the disk", syncs)?;
         let help = "Samples applied to the head since the start";
         counter("prometheus_tsdb_head_samples_appended", help, head.appended_samples)?;
         let created = head.series_count + head.removed_series;
@@ -126,11 +126,11 @@ impl Collector for IngesterMetrics {
         counter("prometheus_tsdb_head_chunks_created", "Chunks created in the head", created)?;
         counter("prometheus_tsdb_head_chunks_removed", "Chunks removed from the head", head.removed_chunks)?;
         let rejected = self.ingester.admission.rejected_series.load(Ordering::Relaxed);
-        counter("narthex_ingester_refused_series", "Times that a new series was refused at a limit", rejected)?;
+        counter("narthex_ingester_refused_series", "Times that a new series was rejected at a limit", rejected)?;
         let help = "Times that metadata was not stored because there are too many metric families";
         counter("narthex_ingester_dropped_metadata", help, self.ingester.head().dropped_metadata())?;
         let corruptions = self.ingester.recovery().lost.len() as u64;
-        counter("prometheus_tsdb_wal_corruptions", "Damaged places of the log at the start", corruptions)?;
+        counter("prometheus_tsdb_wal_corruptions", "Corrupt parts of the WAL found at startup", corruptions)?;
         encode_tenants(&self.ingester, &mut encoder)
     }
 }
@@ -164,7 +164,7 @@ fn encode_tenants(ingester: &Ingester, encoder: &mut DescriptorEncoder<'_>) -> R
         ConstCounter::new(usage.dropped_metadata).encode(family.encode_family(&[("tenant", file.name(tenant))])?)?;
     }
     let name = "narthex_ingester_tenant_refused_series";
-    let help = "Times that a new series was refused, by limit";
+    let help = "Times that a new series was rejected, by limit";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
     for (tenant, reason, count) in ingester.admission.rejections() {
         ConstCounter::new(count)

@@ -74,7 +74,7 @@ pub enum NodeError {
     Open(#[from] OpenError),
     #[error("open ingester: {}; {RESTART_HINT}", chain(.0))]
     GivenUp(OpenError),
-    #[error("the machine went down before the log was synced; {RESTART_HINT}")]
+    #[error("the host went down before the WAL was synced; {RESTART_HINT}")]
     PowerLost,
     #[error("the map does not name this ingester")]
     NoMember,

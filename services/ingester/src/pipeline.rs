@@ -468,7 +468,7 @@ impl WalThread {
         let is_poisoned = self.wal.is_poisoned();
         failures.is_wal_out_of_space = !is_poisoned && is_out_of_space(e);
         if failures.wal.is_none() || !is_poisoned && failures.wal.as_deref() != Some(&why) {
-            error!(error = %why, "write log failed");
+            error!(error = %why, "write WAL failed");
             failures.wal = Some(why);
         }
         drop(failures);
@@ -500,7 +500,7 @@ impl WalThread {
         };
         let cuts_off_peer = to > covered && expired >= self.wal.first();
         if cuts_off_peer && !self.has_cut_off_peer {
-            warn!("the log is too long to keep for a member that is away or behind, which will copy all samples");
+            warn!("the WAL is too long to keep for a member that is away or behind, which will copy all samples");
         }
         self.has_cut_off_peer = cuts_off_peer || self.has_cut_off_peer && to > covered;
         self.shared.bodies.evict(covered);
@@ -509,9 +509,9 @@ impl WalThread {
         let held = self.shared.held.lock().values().min().copied();
         let first = held.map_or(to + 1, |held| held.min(to + 1));
         if self.wal.first_after_truncation(first) > self.wal.first()
-            && let Err(e) = process::rounds::recorded("truncating the log", self.delete_before(first))
+            && let Err(e) = process::rounds::recorded("truncating the WAL", self.delete_before(first))
         {
-            warn!(error = %chain(&e), "truncate log failed");
+            warn!(error = %chain(&e), "truncate WAL failed");
             floor = self.wal.first() - 1;
         }
         let mut group = self.shared.lock();

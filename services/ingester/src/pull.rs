@@ -236,15 +236,15 @@ impl Pulls {
 pub(crate) enum PullError {
     #[error("the peer's address is unknown")]
     UnknownAddress,
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     Rpc(#[from] RpcError),
-    #[error("no answer in time")]
+    #[error("no response in time")]
     Timeout,
     #[error("read the samples of the peer: {0}")]
     Select(#[from] SelectError),
     #[error("decode a chunk of the peer: {0}")]
     Unreadable(String),
-    #[error("the log does not work: {0}")]
+    #[error("the WAL does not work: {0}")]
     Wal(String),
     #[error("the peer did not send the batches and definitions that it has listed")]
     Incomplete,

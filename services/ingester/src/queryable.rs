@@ -87,7 +87,7 @@ fn batches(
         };
         let Some(item) = selection.next_batch().transpose() else {
             if let Some((holes, range)) = holes.as_ref().zip(selection.skipped_range()) {
-                holes.add_permanent(format!("some samples {range} are lost, because a file in chunks/ is damaged"));
+                holes.add_permanent(format!("some samples {range} are lost, because a file in chunks/ is corrupt"));
             }
             return None;
         };
@@ -146,7 +146,7 @@ impl Ingester {
     /// Descriptions of the holes in a range, for `warnings`.
     fn lost(&self, range: TimeRange) -> Vec<String> {
         let describe =
-            |hole: TimeRange| format!("samples {hole} were lost when the log was damaged, or with an earlier cluster");
+            |hole: TimeRange| format!("samples {hole} were lost when the WAL was corrupt, or with an earlier cluster");
         self.holes().into_iter().filter(|hole| hole.overlaps(&range)).map(describe).collect()
     }
 

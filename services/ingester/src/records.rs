@@ -56,7 +56,7 @@ const STATE_VERSION: u8 = 2;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The record is from a version without replica groups.
-    #[error("the log was written by an earlier version, whose data directories this version cannot read")]
+    #[error("the WAL was written by an earlier version, whose data directories this version cannot read")]
     BeforeGroups,
     /// The record is from a later version.
     #[error("unknown record kind {0}")]
@@ -184,7 +184,7 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Record, RecordError> {
     if kind == KIND_PART {
         return Ok(Record::Part(Arc::new(Batch::parse(payload[1..].to_vec().into())?)));
     }
-    let mut d = Decoder::new(payload, "log record", kind)?;
+    let mut d = Decoder::new(payload, "WAL record", kind)?;
     let time = |d: &mut Decoder<'_>| d.i64().map(TimestampMs);
     let record = match kind {
         KIND_ADOPTED => Record::Adopted(Arc::new(Group::decode(d.rest())?)),
@@ -398,7 +398,7 @@ mod tests {
         let are_of_another = payloads.map(|payload| decode(payload).unwrap_err().is_of_another_version());
         assert_eq!(are_of_another, [true, true, true, false, false, false]);
         let error = decode_state(&[1; 17]).unwrap_err();
-        assert_eq!(error.to_string(), "state of a replica has version 1, which this program does not read");
+        assert_eq!(error.to_string(), "state of a replica has version 1, which this binary does not read");
     }
 
     #[test]

@@ -69,24 +69,24 @@ pub struct RecoveryReport {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DirectoryCorruption {
     /// Corrupt records, given by position.
-    #[error("log records {first} to {last} are damaged")]
+    #[error("WAL records {first} to {last} are corrupt")]
     Lost { first: u64, last: u64 },
-    #[error("log record {position} cannot be read")]
+    #[error("WAL record {position} cannot be read")]
     Record {
         position: u64,
         #[source]
         source: RecordError,
     },
-    #[error("log record {position} needs the files log/ids-{table:020}-*, which are missing or damaged")]
+    #[error("WAL record {position} needs the files log/ids-{table:020}-*, which are missing or corrupt")]
     Table { position: u64, table: u64 },
     /// The WAL ends before the position of a snapshot.
-    #[error("the log ends at record {last}, but a snapshot contains record {seen}")]
+    #[error("the WAL ends at record {last}, but a snapshot contains record {seen}")]
     Short { last: u64, seen: u64 },
     /// The WAL starts after the position of the newest readable snapshot.
-    #[error("the log starts at record {first}, and no readable snapshot contains the records before it")]
+    #[error("the WAL starts at record {first}, and no readable snapshot contains the records before it")]
     MissingStart { first: u64 },
     /// Found while the ingester runs: a peer has copied batches from the WAL that are no longer there.
-    #[error("the log ends at batch {last}, but a peer holds it up to {held}")]
+    #[error("the WAL ends at batch {last}, but a peer holds it up to {held}")]
     LostEnd { last: u64, held: u64 },
 }
 

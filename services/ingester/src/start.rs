@@ -92,28 +92,25 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
         last = r.last,
         ranges_max = r.ranges_max,
         elapsed_ms,
-        "log replayed"
+        "WAL replayed"
     );
     if r.torn_bytes > 0 {
-        warn!(
-            bytes = r.torn_bytes,
-            "log ended in bytes that form no record; they were dropped, nobody was told of them"
-        );
+        warn!(bytes = r.torn_bytes, "WAL ended in an incomplete record; it was never acknowledged, and is dropped");
     }
     if r.wal_was_emptied {
         error!("the folder log/ was emptied: samples that are neither in blocks nor in a snapshot are lost");
     }
     for (first, last) in &r.lost {
-        error!(first, last, records = last - first + 1, "log is damaged: these records are lost");
+        error!(first, last, records = last - first + 1, "WAL is corrupt: these records are lost");
     }
     for table in &r.corrupt_tables {
-        error!(files = format!("log/ids-{table:020}-*"), "both copies of a table of ids are damaged");
+        error!(files = format!("log/ids-{table:020}-*"), "both copies of a table of ids are corrupt");
     }
     for corrupt in &r.corrupt_snapshots {
-        error!(snapshot = corrupt, "head snapshot is damaged; an older one is used");
+        error!(snapshot = corrupt, "head snapshot is corrupt; an older one is used");
     }
     if (r.rejected_records > 0 && r.corrupt_tables.is_empty()) || r.applied != Default::default() {
-        error!(records = r.rejected_records, applied = ?r.applied, "log held what cannot be applied");
+        error!(records = r.rejected_records, applied = ?r.applied, "WAL has records that cannot be applied");
     }
     Ok(ingester)
 }

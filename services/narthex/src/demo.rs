@@ -34,7 +34,7 @@ pub(crate) fn run(&DemoFlags { chaos, address }: &DemoFlags) -> anyhow::Result<E
         address.ip().is_loopback() && address.port() > 0,
         "--web.listen-address must be a loopback address with a port, because the demo has no passwords"
     );
-    let binary = std::env::current_exe().context("find this program")?;
+    let binary = std::env::current_exe().context("find this binary")?;
     startup::block_on(async {
         let config = HttpClientConfig::parse("follow_redirects: false", "").expect("a valid configuration");
         let client = || Client::new(&config, &EnvironmentProxy::default(), &environment::user_agent());

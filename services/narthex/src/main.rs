@@ -78,7 +78,7 @@ fn run() -> std::process::ExitCode {
         Err(e) => {
             if e.is::<node::Restart>() {
                 let error = execute_again(&Vec::from_iter(std::env::args_os()), &[]);
-                tracing::error!(%error, "the program cannot execute itself again");
+                tracing::error!(%error, "the binary cannot execute itself again");
             }
             let message = storage::chain(e.as_ref());
             if is_server {
@@ -102,7 +102,7 @@ fn sample_allocations(arguments: &[OsString]) {
     }
     let options = given.map_or("prof:true".to_owned(), |given| format!("prof:true,{given}"));
     let error = execute_again(arguments, &[(VARIABLE, &options)]);
-    tracing::warn!(%error, "the program cannot execute itself again, so /debug/pprof/heap has no profile");
+    tracing::warn!(%error, "the binary cannot execute itself again, so /debug/pprof/heap has no profile");
 }
 
 /// Executes the binary again, under the same process id. Returns only if that fails.

@@ -520,7 +520,7 @@ async fn run_on<T: Send + 'static>(pool: &ComputePool, f: impl FnOnce() -> T + S
 }
 
 fn panicked() -> ApiError {
-    ApiError::internal("internal error: the request panicked, see the log")
+    ApiError::internal("internal error: the request panicked, see the logs")
 }
 
 /// A path without `//`, `.` and `..`.

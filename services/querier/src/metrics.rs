@@ -38,11 +38,11 @@ impl HttpMetrics {
         let blocked_queries = Counter::default();
         metrics.register(|registry| {
             registry.register("prometheus_http_requests", "Counter of HTTP requests", requests.clone());
-            let help = "Histogram of latencies for HTTP requests, until the answer begins";
+            let help = "Histogram of latencies for HTTP requests, until the response begins";
             registry.register("prometheus_http_request_duration_seconds", help, durations.clone());
             let help = "Histogram of response size for HTTP requests";
             registry.register("prometheus_http_response_size_bytes", help, sizes.clone());
-            let help = "Queries that an entry of blocked_queries has refused";
+            let help = "Queries that an entry of blocked_queries has rejected";
             registry.register("narthex_querier_blocked_queries", help, blocked_queries.clone());
         });
         HttpMetrics { requests, durations, sizes, blocked_queries }

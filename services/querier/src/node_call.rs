@@ -15,6 +15,6 @@ pub(crate) async fn call_within<T>(
     match timeout_at(deadline, call(limits.until(Some(deadline)))).await {
         Ok(Ok(reply)) => Ok(reply),
         Ok(Err(error)) if Instant::now() < deadline => Err(error),
-        Ok(Err(_)) | Err(_) => Err(RpcError(format!("no answer within {timeout:?}"))),
+        Ok(Err(_)) | Err(_) => Err(RpcError(format!("no response within {timeout:?}"))),
     }
 }

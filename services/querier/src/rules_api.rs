@@ -83,7 +83,7 @@ impl ClusterRulesApi {
                 Ok(Ok(Some(response))) => return response_of(response, &self.bodies.for_tenant(tenant)),
                 Ok(Ok(None)) => is_disabled = true,
                 Ok(Err(error)) => failures.push(error.to_string()),
-                Err(_) => failures.push(format!("{name}: no answer within {REQUEST_TIMEOUT:?}")),
+                Err(_) => failures.push(format!("{name}: no response within {REQUEST_TIMEOUT:?}")),
             }
         }
         match (is_disabled, failures.is_empty()) {
@@ -91,7 +91,9 @@ impl ClusterRulesApi {
                 text(StatusCode::NOT_FOUND, "the rules API is off: start the rulers with --web.enable-rules-api")
             }
             (false, true) => text(StatusCode::SERVICE_UNAVAILABLE, "no ruler that evaluates rules is up"),
-            (_, false) => text(StatusCode::SERVICE_UNAVAILABLE, &format!("no ruler answered: {}", failures.join("; "))),
+            (_, false) => {
+                text(StatusCode::SERVICE_UNAVAILABLE, &format!("no ruler responded: {}", failures.join("; ")))
+            }
         }
     }
 }

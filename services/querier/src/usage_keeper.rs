@@ -136,7 +136,7 @@ impl UsageKeeper {
         let reason = match tokio::time::timeout(EXCHANGE_TIMEOUT, self.exchange_pages(&name, &*node)).await {
             Ok(Ok(())) => return None,
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no complete answer within {EXCHANGE_TIMEOUT:?}"),
+            Err(_) => format!("no complete response within {EXCHANGE_TIMEOUT:?}"),
         };
         Some(format!("node {name} did not respond, its latest uses may be missing: {reason}"))
     }

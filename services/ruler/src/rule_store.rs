@@ -30,7 +30,7 @@ pub(crate) enum StoreError {
     /// The control plane cannot store anything. A later attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
-    #[error("internal error: the request panicked, see the log")]
+    #[error("internal error: the request panicked, see the logs")]
     Panicked,
 }
 

@@ -229,7 +229,7 @@ pub(crate) fn count_written(shared: &ScraperShared, outcome: &AppendOutcome, fir
         let reason = rejection.reason.as_str();
         let before = shared.pending_writes.last_rejections.lock().insert(reason, Instant::now());
         if before.is_none_or(|at| at.elapsed() > REJECTION_PAUSE_MIN) {
-            warn!(%first, reason, count = rejection.sample_count, example = %rejection.describe(), "samples refused");
+            warn!(%first, reason, count = rejection.sample_count, example = %rejection.describe(), "samples rejected");
         }
     }
 }

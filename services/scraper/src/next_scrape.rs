@@ -78,7 +78,7 @@ pub(crate) async fn wait(scrape_loop: Arc<ScrapeLoop>, search: String) -> Result
 
 fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScrape {
     let FinishedScrape { scrape, at, error, written } = finished;
-    let write_error = written.is_none().then(|| "the samples could not be written; see the log".to_owned());
+    let write_error = written.is_none().then(|| "the samples could not be written; see the logs".to_owned());
     let rejections = written.iter().flat_map(|written| &written.rejections);
     let labels = scrape.rules.target_labels.iter().map(|label| (label.name.to_owned(), label.value.to_owned()));
     let mut response = NextScrape {

@@ -325,7 +325,7 @@ impl ScrapePool {
         if !std::mem::replace(&mut self.has_pinned_targets, is_pinned) && is_pinned {
             info!(
                 scrape_pool = self.settings.config.job_name,
-                "each machine scrapes its own localhost, with its host name in `instance`; series of the instance localhost end"
+                "each node scrapes its own localhost, with its host name in `instance`; series of the instance localhost end"
             );
         }
     }

@@ -549,10 +549,10 @@ impl ScrapeLoop {
         let before = std::mem::replace(&mut self.status.lock().details.refused_samples, now.clone());
         let lacks = |all: &[RejectedSamples], one: &RejectedSamples| all.iter().all(|other| other.reason != one.reason);
         for RejectedSamples { reason, count, example } in now.iter().filter(|one| lacks(&before, one)) {
-            warn!(target = %self.shown_url(), ?reason, count, example, "samples of a target are refused");
+            warn!(target = %self.shown_url(), ?reason, count, example, "samples of a target are rejected");
         }
         for RejectedSamples { reason, .. } in before.iter().filter(|one| lacks(&now, one)) {
-            info!(target = %self.shown_url(), ?reason, "samples of a target are no longer refused");
+            info!(target = %self.shown_url(), ?reason, "samples of a target are no longer rejected");
         }
     }
 

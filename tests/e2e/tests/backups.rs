@@ -236,7 +236,7 @@ fn tenants_are_saved_and_restored_apart_and_bad_input_names_its_cause() -> Resul
     let off = Setup::narthex(&folder.join("off"))?.start()?;
     std::fs::write(folder.join("wrong"), "token")?;
     for (line, words) in [
-        (format!("backup {from} --token-file=reader new"), "lacks the right backup"),
+        (format!("backup {from} --token-file=reader new"), "lacks the permission backup"),
         (format!("backup {from} --token-file=wrong new"), "check the token"),
         (format!("backup {from} --tenant=b new"), "check the token and the tenant"),
         (format!("backup {to} --tenant=a new"), "has no tenant a"),
@@ -254,8 +254,8 @@ fn tenants_are_saved_and_restored_apart_and_bad_input_names_its_cause() -> Resul
     let blocks = std::fs::read_dir(folder.join("all/a"))?.flatten();
     let index = blocks.map(|block| block.path().join("index")).find(|index| index.exists()).context("a block")?;
     std::fs::write(index, "damaged")?;
-    tool(folder, "backup --verify all", 1, "of the backup is damaged")?;
-    tool(folder, &format!("restore {to} --from-tenant=a all"), 1, "of the backup is damaged")?;
+    tool(folder, "backup --verify all", 1, "of the backup is corrupt")?;
+    tool(folder, &format!("restore {to} --from-tenant=a all"), 1, "of the backup is corrupt")?;
     tool(folder, &format!("restore {to} --from-tenant=a own"), 0, "restored 1 blocks")?;
     check(&mut plain.client, 10.0)
 }

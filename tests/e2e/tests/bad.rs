@@ -287,7 +287,7 @@ fn newest_segment(setup: &Setup) -> Result<PathBuf> {
 
 /// The number after `bytes=` in the line that the server logs about a torn WAL.
 fn torn_bytes(log: &str) -> Option<u64> {
-    let line = log.lines().find(|line| line.contains("form no record"))?;
+    let line = log.lines().find(|line| line.contains("an incomplete record"))?;
     let digits = line.split("bytes=").nth(1)?;
     digits.chars().take_while(char::is_ascii_digit).collect::<String>().parse().ok()
 }
@@ -360,7 +360,7 @@ fn answers_always_name_corrupt_samples() -> Result<()> {
         for path in ["query?query=up", "series?match[]=damaged", "labels"] {
             let response = server.client.get(&format!("/api/v1/{path}"))?;
             let text = String::from_utf8_lossy(&response.body).into_owned();
-            ensure!(text.contains("were lost when the log was damaged"), "{start}: {path}: {text}");
+            ensure!(text.contains("were lost when the WAL was corrupt"), "{start}: {path}: {text}");
             if path.starts_with("query") {
                 let parsed = canary::InstantResponse::parse(text.as_bytes());
                 ensure!(parsed.is_ok_and(|response| response.is_final()), "{start}: {text}");

@@ -51,7 +51,7 @@ fn a_corrupt_ingester_comes_back_as_another_and_copies_the_samples_of_its_group(
     // It moves its data away and ends. After another start, it is a new ingester, and takes its own place.
     cluster.launch("ingester-3")?;
     cluster.until_ended("ingester-3")?;
-    cluster.until_logged("ingester-3", &["the data directory is damaged and was put aside"])?;
+    cluster.until_logged("ingester-3", &["the data directory is corrupt and was moved aside"])?;
     cluster.launch("ingester-3")?;
     cluster.write("querier-1", &series("between"))?;
     cluster.until_says("ingester-3", "\nrepaired")?;
@@ -83,8 +83,8 @@ fn a_group_that_lost_two_disks_takes_no_writes_and_its_answers_say_what_may_be_m
     }
     for name in ["ruler-1", "querier-1", "ingester-1"] {
         let page = cluster.until_says(name, "came back with another directory")?;
-        ensure!(page.contains("group 0 is short: ingester-"), "{page}");
-        cluster.until_logged(name, &["the cluster is short", "came back with another directory"])?;
+        ensure!(page.contains("group 0 is degraded: ingester-"), "{page}");
+        cluster.until_logged(name, &["the cluster is degraded", "came back with another directory"])?;
     }
     // The response comes before the client's timeout of two minutes.
     let status = cluster.push("querier-1", &series("never"))?;
@@ -119,7 +119,7 @@ fn a_machine_that_went_down_before_the_log_was_synced_costs_the_directory_and_a_
     std::fs::write(&mark, "the boot before\n")?;
     cluster.launch("ingester-2")?;
     cluster.until_ended("ingester-2")?;
-    cluster.until_logged("ingester-2", &["the machine went down before the log was synced"])?;
+    cluster.until_logged("ingester-2", &["the host went down before the WAL was synced"])?;
     cluster.launch("ingester-2")?;
     cluster.until_says("ingester-2", "\nrepaired")?;
     ensure!(std::fs::read_to_string(&incarnation)? != born, "the ingester has its old incarnation");
@@ -131,7 +131,7 @@ fn a_machine_that_went_down_before_the_log_was_synced_costs_the_directory_and_a_
 fn check_rejected(cluster: &mut Cluster, name: &str, on_record: &str, reason: &str) -> Result<()> {
     let code = cluster.until_ended(name)?;
     ensure!(code == Some(1), "{name} ended with {code:?}");
-    cluster.until_logged(name, &["the cluster refuses this node", reason])?;
+    cluster.until_logged(name, &["the cluster rejects this node", reason])?;
     cluster.until_logged("ruler-1", &[on_record, reason])
 }
 
@@ -152,9 +152,9 @@ fn a_wrong_cluster_name_and_a_wrong_zone_are_rejected_with_the_reason_on_both_si
     cluster.launch("ingester-1")?;
     let reason = cluster.until_ended(&other)?;
     ensure!(reason == Some(1), "{other} ended with {reason:?}");
-    cluster.until_logged(&other, &["the cluster refuses this node", r#"this is cluster \"c\", not \"another\""#])?;
-    cluster.until_logged("ruler-1", &["a node of another cluster was refused", "another"])?;
-    check_rejected(&mut cluster, "ingester-1", "a node was refused", "is in zone z1, not z9")?;
+    cluster.until_logged(&other, &["the cluster rejects this node", r#"this is cluster \"c\", not \"another\""#])?;
+    cluster.until_logged("ruler-1", &["a node of another cluster was rejected", "another"])?;
+    check_rejected(&mut cluster, "ingester-1", "a node was rejected", "is in zone z1, not z9")?;
     // In its old zone it is accepted.
     cluster.move_to("ingester-1", "z1");
     cluster.start("ingester-1")?;
@@ -177,7 +177,7 @@ fn of_two_nodes_of_one_name_one_is_rejected_with_the_reason_on_both_sides() -> R
     check_rejected(
         &mut cluster,
         &rejected,
-        "a node was refused",
+        "a node was rejected",
         "node id querier-1 is in use by the node at 127.0.0.1:",
     )
 }
@@ -228,8 +228,8 @@ fn with_fewer_zones_than_replicas_a_cluster_starts_says_so_and_takes_nothing_unt
     let short = "ingesters are up in 2 zones, but replication factor 3 needs as many zones";
     for name in ["ruler-1", "querier-1", "ingester-1", &distributor] {
         cluster.until_says(name, short)?;
-        cluster.until_says(name, "64 partitions have no owner, so writes to them are refused")?;
-        cluster.until_logged(name, &["the cluster is short", short])?;
+        cluster.until_says(name, "64 partitions have no owner, so writes to them are rejected")?;
+        cluster.until_logged(name, &["the cluster is degraded", short])?;
     }
     for name in ["ruler-1", "ingester-1", third] {
         cluster.until_ready(name)?;

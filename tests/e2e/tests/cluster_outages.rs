@@ -95,7 +95,7 @@ fn a_group_cuts_its_logs_for_a_member_that_stays_away_and_the_member_copies_what
     cluster.write("querier-1", &series("meanwhile", 50, 1))?;
     wait::until("the logs are cut", PATIENCE, || {
         cluster.write("querier-1", &series("filling", 1000, 50))?;
-        let is_cut = |name| cluster.log(name).contains("the log is too long to keep");
+        let is_cut = |name| cluster.log(name).contains("the WAL is too long to keep");
         Ok((is_cut("ingester-1") && is_cut("ingester-2")).then_some(()))
     })?;
 

@@ -114,13 +114,13 @@ fn admin_at_a_wrong_port_names_each_address_and_its_cause_before_the_timeout() -
     let closed = harness::free_address()?;
     let wrong = [
         (closed.as_str(), "cannot connect: Connection refused"),
-        (cluster.http("ruler-1"), "an HTTP server answers there"),
-        (cluster.grpc(&querier), "a node of another role answers there"),
+        (cluster.http("ruler-1"), "an HTTP server responds there"),
+        (cluster.grpc(&querier), "a node of another role responds there"),
     ];
     let addresses = format!("--cluster.control-plane={}", wrong.map(|(address, _)| address).join(","));
     let output = Command::new(binary()?).args(["admin", "status", &addresses]).output()?;
     let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.code() == Some(1) && said.starts_with("no ruler answers at "), "{output:?}");
+    ensure!(output.status.code() == Some(1) && said.starts_with("no ruler responds at "), "{output:?}");
     ensure!(wrong.iter().all(|(address, cause)| said.contains(&format!("{address}: {cause}"))), "{said}");
     Ok(())
 }

@@ -172,7 +172,7 @@ fn queries_on_all_nodes_starve_neither_raft_nor_heartbeats() -> Result<()> {
     })?;
     for (name, from) in NODES.into_iter().zip(logged_bytes) {
         let log = cluster.log(name);
-        ensure!(!log[from..].contains("no ruler answers"), "{name} has missed the leader: {}", &log[from..]);
+        ensure!(!log[from..].contains("no ruler responds"), "{name} has missed the leader: {}", &log[from..]);
         ensure!(!log.contains("pending-accept"), "{name} has closed a connection for cancelled calls");
     }
     let after = state("all-1")?;
@@ -467,7 +467,7 @@ fn the_cluster_continues_from_the_one_machine_that_has_kept_its_disk() -> Result
             Ok(())
         })
     };
-    rejects(&cluster, survivor, &format!("{} does not answer", cluster.grpc(lost[1])))?;
+    rejects(&cluster, survivor, &format!("{} does not respond", cluster.grpc(lost[1])))?;
     cluster.launch(lost[1])?;
     cluster.until_says(survivor, "run `narthex admin recover NODE`")?;
     rejects(&cluster, lost[1], "all-3 is empty, but all-1 has kept its disk")?;

@@ -107,7 +107,7 @@ fn changes_of_homes_lose_nothing_and_a_home_makes_one_block() -> Result<()> {
                 is_done &= groups.len() == size && drained.is_none_or(|group| !groups.contains(&group));
             }
             let log = cluster.log("ruler-1");
-            is_done &= log.rfind("homes have changed") > log.rfind("will change");
+            is_done &= log.rfind("tenants' groups have changed") > log.rfind("will change");
             written += 150.0;
             for tenant in TENANTS {
                 // Late, current and early samples.

@@ -169,7 +169,7 @@ fn bad_input_ends_an_import_with_its_cause_and_the_next_run_continues() -> Resul
     for wrong in ["--token-file=wrong", "--token-file=reader", "--tenant=c", "--tenant=b --token-file=both"] {
         tool.check(&format!("{import} {wrong}"), 1, &["check the token and the tenant"])?;
     }
-    tool.check(&format!("{import} --token-file=uploader"), 1, &["needs the right `read`"])?;
+    tool.check(&format!("{import} --token-file=uploader"), 1, &["needs the `read` permission"])?;
     let import = format!("{import} --token-file=both");
     tool.check(&format!("{import} --start=-1d"), 1, &["need a URL in --from"])?;
     tool.check(&import.replace("=data", "=missing"), 1, &["read missing"])?;

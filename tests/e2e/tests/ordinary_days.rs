@@ -223,7 +223,7 @@ fn replace_gives_the_named_machine_the_samples_and_the_vote_of_one_that_runs() -
         cluster.until_metric(spare, "narthex_cluster_joined", 1.0)?;
     }
     NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
-    for (new, reason) in [("all-9", "is not another running machine"), ("all-2", "has a vote already")] {
+    for (new, reason) in [("all-9", "is not another running node"), ("all-2", "has a vote already")] {
         let rejected = admin(&cluster, &["replace", "all-1", new]).err().context("it is accepted")?;
         ensure!(rejected.to_string().contains(&format!("{new} {reason}")), "{rejected}");
     }

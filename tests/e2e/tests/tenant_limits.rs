@@ -54,7 +54,7 @@ fn series_and_rate_of_a_tenant_are_limited_across_a_reload_and_a_restart() -> Re
     let client = &mut server.client;
     ensure!(post(client, "b", "secret", 0..1000)?.0 == 204);
     let (status, why) = post(client, "a", "api", 0..1000)?;
-    ensure!(status == 400 && why.contains(r#"job "api" of tenant "a" are refused at its max_series of 100"#), "{why}");
+    ensure!(status == 400 && why.contains(r#"job "api" of tenant "a" are rejected at its max_series of 100"#), "{why}");
     ensure!(post(client, "a", "api", 0..1000)?.0 == 400 && post(client, "a", "node", 0..10)?.0 == 204);
     let own = limits(client, Some("a"))?;
     let shown = &own["tenants"][0];

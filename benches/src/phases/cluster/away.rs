@@ -33,8 +33,8 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     processes.cluster.kill(AWAY)?;
     let sent = bench.send(processes.write_address(), targets, meanwhile, 1)?;
     let began = Instant::now();
-    while !processes.cluster.log("ingester-1").contains("the log is too long to keep") {
-        ensure!(began.elapsed() < Duration::from_secs(60), "the log was not cut; it needs more series");
+    while !processes.cluster.log("ingester-1").contains("the WAL is too long to keep") {
+        ensure!(began.elapsed() < Duration::from_secs(60), "the WAL was not cut; it needs more series");
         std::thread::sleep(Duration::from_millis(100));
     }
     let began = Instant::now();

@@ -9,7 +9,7 @@ use ulid::Ulid;
 pub enum Error {
     #[error(transparent)]
     Transfer(#[from] sample_transfer::Error),
-    #[error("{url} does not answer as a Narthex does; check the URL")]
+    #[error("{url} does not respond like a Narthex server; check the URL")]
     InvalidResponse {
         url: String,
         #[source]
@@ -45,7 +45,7 @@ pub enum Error {
     ForeignBlocks,
     #[error("the destination lies in the server's own bucket, and would be lost with it; choose another one")]
     OwnBucket,
-    #[error("the backup has version {0}, which needs a newer program")]
+    #[error("the backup has version {0}, which needs a newer binary")]
     Version(u32),
     #[error("the backup is of the cluster {saved}, and the server is {server}; choose a new destination for it")]
     OtherCluster { saved: String, server: String },
@@ -53,16 +53,18 @@ pub enum Error {
     OtherRun,
     #[error("the server has replaced blocks faster than they were copied")]
     Changing,
-    #[error("block {block} has the version {version}, which this program does not know; use a newer Narthex")]
+    #[error("block {block} has the version {version}, which this binary does not know; use a newer Narthex")]
     NewerBlock { block: Ulid, version: u32 },
-    #[error("the server's block {block} is damaged, or was damaged on its way; repair it, or delete its folder there")]
+    #[error(
+        "the server's block {block} is corrupt, or was corrupted in transit; repair it, or delete its folder there"
+    )]
     CorruptOnServer {
         block: Ulid,
         #[source]
         source: Box<BackupCorruption>,
     },
     #[error(
-        "block {block} of the backup is damaged; delete its folder, and the next backup copies what the server has"
+        "block {block} of the backup is corrupt; delete its folder, and the next backup copies what the server has"
     )]
     Corrupt {
         block: Ulid,

@@ -275,7 +275,7 @@ impl<'a> Run<'a> {
             Ok(()) => Ok(Box::new(RemoteSampleReader::new(&self.server.queries))),
             Err(sample_transfer::Error::Rejected { status: 403, .. }) => {
                 let warning =
-                    "without the right `read`, the server's samples that are in no block yet are not compared";
+                    "without the `read` permission, the server's samples that are in no block yet are not compared";
                 self.report.warnings.push(warning.to_owned());
                 Ok(Box::new(StoredBlocks { server: self.server, scratch }))
             }

@@ -190,7 +190,7 @@ fn check((count, errors): (usize, String), expected_count: usize, words: &str) {
 #[test]
 fn a_run_that_fails_leaves_the_last_backup_and_the_next_one_continues() {
     // A corrupt block does not keep the others out of the backup.
-    for (fault, words, blocks) in [(Fault::EndsEarly, "read the response", 1), (Fault::FlipsBit, "is damaged", 2)] {
+    for (fault, words, blocks) in [(Fault::EndsEarly, "read the response", 1), (Fault::FlipsBit, "is corrupt", 2)] {
         let place = Place::new();
         place.serve(&[2, 3], Some((3, fault)));
         check(place.save(Vanished::Remove), 1, words);
@@ -226,7 +226,7 @@ fn no_block_is_removed_for_another_cluster_or_without_a_manifest() {
     place.mock.lock().unwrap().contents.cluster = "new".to_owned();
     check(place.save(Vanished::Remove), 0, "choose a new destination");
     fs::write(place.saved().join("backup.json"), r#"{"version": 2}"#).unwrap();
-    check(place.save(Vanished::Remove), 0, "needs a newer program");
+    check(place.save(Vanished::Remove), 0, "needs a newer binary");
     fs::remove_file(place.saved().join("backup.json")).unwrap();
     check(place.save(Vanished::Remove), 0, "not those of a backup");
     assert_eq!(place.names(), [1]);
@@ -266,11 +266,11 @@ fn a_check_finds_damage_in_each_file_and_the_next_run_replaces_the_block() {
         let mut bytes = fs::read(block.join(name)).unwrap();
         bytes[12] ^= 1;
         fs::write(block.join(name), bytes).unwrap();
-        check(place.verify(), 0, "of the backup is damaged");
+        check(place.verify(), 0, "of the backup is corrupt");
         fs::remove_file(block.join(name)).unwrap();
-        check(place.verify(), 0, "of the backup is damaged");
+        check(place.verify(), 0, "of the backup is corrupt");
         fs::remove_dir_all(&block).unwrap();
-        check(place.verify(), 0, "of the backup is damaged");
+        check(place.verify(), 0, "of the backup is corrupt");
         check(place.save(Vanished::Keep), 1, "");
         check(place.verify(), 1, "");
     }

@@ -16,7 +16,7 @@ pub enum Error {
     Block(#[from] block::ReadError),
     #[error("parse --match")]
     Selector(#[from] promql::ParseErrors),
-    #[error("the import compares by remote read, which needs the right `read`, and a querier as --url")]
+    #[error("the import compares by remote read, which needs the `read` permission, and a querier as --url")]
     NoComparison(#[source] sample_transfer::Error),
     #[error("the source does not say when its samples begin; give --start")]
     NoStart(#[source] Box<Error>),

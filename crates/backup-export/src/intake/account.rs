@@ -56,7 +56,7 @@ impl IntakeAccount {
                 SkipReason::Interleaved => "they lie between stored samples, in no gap",
                 SkipReason::Expired => "the retention does not keep them",
                 SkipReason::Deleted => "they were deleted; --undo-deletions-since brings them back",
-                SkipReason::Failed => "they are damaged, or the server refuses them or does not return them",
+                SkipReason::Failed => "they are corrupt, or the server rejects them or does not return them",
             };
             format!("{samples} samples left out: {why}")
         })

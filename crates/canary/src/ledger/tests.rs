@@ -10,7 +10,7 @@ const START_MS: i64 = 130_000_000 * WINDOW_MS;
 const GRACE_MS: i64 = 60_000;
 /// A response with only this warning has `missingIsPermanent`.
 const LOSS: &str = "a recorded gap";
-const OUTAGE: &str = "group 1: samples may be missing: no quorum of its replicas answered";
+const OUTAGE: &str = "group 1: samples may be missing: no quorum of its replicas responded";
 
 fn write(ledger: &mut SampleLedger, second: i64, outcome: RequestOutcome) {
     let now_ms = START_MS + second * 1000;

@@ -35,7 +35,7 @@ pub enum Error {
     Profile(String),
     #[error("no AWS region: set region, or the variable AWS_REGION")]
     NoRegion,
-    #[error("find AWS credentials: no answer within {} seconds", SEARCH_TIMEOUT.as_secs())]
+    #[error("find AWS credentials: no response within {} seconds", SEARCH_TIMEOUT.as_secs())]
     Timeout,
     #[error("AWS credentials: {}", storage::chain(&**.0))]
     Source(Arc<reqsign::Error>),

@@ -102,7 +102,7 @@ impl HttpSend for Transport {
         }
         tokio::time::timeout(METADATA_TIMEOUT, exchange)
             .await
-            .map_err(|_| unexpected(format!("{url} does not answer")))?
+            .map_err(|_| unexpected(format!("{url} does not respond")))?
     }
 }
 

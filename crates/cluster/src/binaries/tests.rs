@@ -154,7 +154,7 @@ fn without_the_feature_its_commands_are_rejected_and_the_old_format_is_written()
     assert_eq!(map[at], 1, "the enabled features");
     map[at + 7] = 1 << 7;
     let error = ClusterMap::decode(&map).unwrap_err().to_string();
-    let expected = "which this program does not read: run a newer version of Narthex";
+    let expected = "which this binary does not read: run a newer version of Narthex";
     assert_eq!(error, format!("the cluster uses feature 63, {expected}"));
 }
 

@@ -24,9 +24,9 @@ pub struct HomesReport {
 /// Why homes that should change do not.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HomesBlocked {
-    #[error("homes do not change until {} is up, is filled and has stored the newest cluster map", .0.node)]
+    #[error("tenants' groups do not change until {} is up, is filled and has stored the newest cluster map", .0.node)]
     Member(Replica),
-    #[error("homes fill their 256 KiB of the cluster map: remove `groups` from some tenants")]
+    #[error("tenants' groups fill their 256 KiB of the cluster map: remove `groups` from some tenants")]
     Full,
 }
 

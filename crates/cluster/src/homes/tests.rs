@@ -62,7 +62,9 @@ fn new_rulers_without_a_file_keep_homes_and_drain_them() {
     cluster.apply(&ClusterCommand::RestoreMap(Box::new(earlier.map().clone())));
     cluster.apply(&ClusterCommand::DrainGroup { group: GroupId(1), drains: true });
     cluster.set("a", NodeState::Down);
-    assert!(change(&mut cluster, None).unwrap_err().to_string().starts_with("homes do not change until a is up"));
+    assert!(
+        change(&mut cluster, None).unwrap_err().to_string().starts_with("tenants' groups do not change until a is up")
+    );
     cluster.set("a", NodeState::Up);
     change(&mut cluster, None).unwrap();
     assert_eq!(owners(&cluster), "33332222");

@@ -14,7 +14,7 @@ fn check(cluster: &TestCluster, expected: &[&str]) {
 fn a_cluster_says_what_it_waits_for() {
     check(&TestCluster::default(), &["the cluster does not exist yet"]);
     let cluster = TestCluster::new(16, 3, 3).grow("a@z1 b@z2");
-    let unplaced = "16 partitions have no owner, so writes to them are refused";
+    let unplaced = "16 partitions have no owner, so writes to them are rejected";
     check(&cluster, &["the first groups wait for 3 ingesters, and 2 are up", unplaced]);
     let cluster = cluster.grow("c@z2");
     check(&cluster, &["ingesters are up in 2 zones, but replication factor 3 needs as many zones", unplaced]);
@@ -25,10 +25,10 @@ fn a_cluster_says_what_it_waits_for() {
 fn a_group_with_a_missing_member_says_why() {
     let mut cluster = TestCluster::new(16, 3, 3).grow("a@z1 b@z2 c@z3 d@z1");
     cluster.set("a", NodeState::Down);
-    check(&cluster, &["group 0 is short: a/1 is down"]);
+    check(&cluster, &["group 0 is degraded: a/1 is down"]);
     cluster.set("a", NodeState::Up);
     cluster.apply(&join("b", "z2", Roles::one(Role::Ingester), 2));
-    check(&cluster, &["group 0 is short: b/1 came back with another directory, and b/2 is not a member"]);
+    check(&cluster, &["group 0 is degraded: b/1 came back with another directory, and b/2 is not a member"]);
     cluster.apply(&crate::next_replacement(cluster.map(), &|_| true).next.unwrap());
     check(&cluster, &["group 0: b/2 is not filled yet"]);
 }

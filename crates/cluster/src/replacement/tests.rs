@@ -58,7 +58,7 @@ fn a_lost_member_is_exchanged_for_a_spare_of_its_zone() {
 fn a_member_whose_zone_is_a_machine_is_exchanged_for_a_spare_on_any_machine_without_a_member() {
     let mut cluster = TestCluster::new(16, 3, 3).grow("a@host.a b@host.b c@host.c d@host.a");
     cluster.set("b", NodeState::Lost);
-    check(&cluster, "group 0 has no spare for b/1: start a node on a machine that has no member of the group");
+    check(&cluster, "group 0 has no spare for b/1: start a node on a host that has no member of the group");
     check(&cluster.grow("e@host.e"), "group 0 after generation 1: e/1 for b/1");
 }
 

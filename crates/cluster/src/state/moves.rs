@@ -68,7 +68,7 @@ impl ReplicatedState {
             return Err(CommandRejection::UnknownGroup(group));
         }
         if self.map.homes.involve(group) && self.map.owners().all(|owner| owner != group) {
-            return Err(CommandRejection::Homes("a drain waits for homes"));
+            return Err(CommandRejection::Homes("a drain waits for tenants to move"));
         }
         let mut is_changed = false;
         for owners in &mut self.map.placement {

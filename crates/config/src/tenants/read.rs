@@ -505,13 +505,13 @@ impl RawToken {
             return reject(&[self.sha256.at, self.at], text);
         };
         if self.rights.is_empty() {
-            return reject(&[self.at], "a token needs rights: some of read, write, rules, admin, upload and backup");
+            return reject(&[self.at], "a token needs `rights`: some of read, write, rules, admin, upload and backup");
         }
         let right = |PositionedText { text, at }: &PositionedText| match Permission::from_name(text) {
             Some(right) => Ok(right),
             None => reject(
                 &[*at, self.at],
-                format!("{text:?} is not a right: use read, write, rules, admin, upload or backup"),
+                format!("{text:?} is not a permission: use read, write, rules, admin, upload or backup"),
             ),
         };
         let permissions: BTreeSet<Permission> = self.rights.iter().map(right).collect::<Result<_, _>>()?;
@@ -520,10 +520,10 @@ impl RawToken {
             .as_ref()
             .is_some_and(|label| label.text.is_empty() || !permissions.contains(&Permission::Write))
         {
-            return reject(&[self.at], "route_by needs the name of a label, and a token with the right write");
+            return reject(&[self.at], "route_by needs the name of a label, and a token with the write permission");
         }
         if !self.also_reads.is_empty() && !permissions.contains(&Permission::Read) {
-            return reject(&[self.at], "also_reads needs a token with the right read");
+            return reject(&[self.at], "also_reads needs a token with the read permission");
         }
         let route_by = self.route_by.as_ref().map(|label| label.text.as_str().into());
         Ok(TenantToken { name: self.name.clone(), sha256, permissions, route_by, also_reads: BTreeSet::new() })

@@ -90,8 +90,8 @@ fn mistakes_are_rejected_with_their_line() {
         (&twice, 3, "also in line 2"),
         (&format!("tenants:\n  a: {}", token("secret", "read")), 2, "64 hexadecimal digits"),
         (&format!("tenants:\n  a: {}", token(&format!("{HASH}0"), "read")), 2, "64 hexadecimal digits"),
-        (&format!("tenants:\n  a: {}", token(HASH, "")), 2, "needs rights"),
-        (&format!("tenants:\n  a: {}", token(HASH, "all")), 2, "\"all\" is not a right"),
+        (&format!("tenants:\n  a: {}", token(HASH, "")), 2, "needs `rights`"),
+        (&format!("tenants:\n  a: {}", token(HASH, "all")), 2, "\"all\" is not a permission"),
         ("defaults:\n  max_series: 1.000", 2, "\"1.000\" is not a limit"),
         ("defaults:\n  max_series: 1,000", 2, "is not a limit"),
         ("defaults:\n  max_series: 0100", 2, "is not a limit"),
@@ -200,9 +200,9 @@ fn routes_and_further_tenants_of_a_token_are_checked() {
     for (text, expected) in [
         ("tenants: {a: {route_values: [x]}, b: {route_values: [y, x]}}".to_owned(), "\"x\" belongs to a and to b"),
         ("tenants: {a: {route_values: ['']}}".to_owned(), "route_values cannot have an empty entry"),
-        (of_tenant("rights: [read], route_by: namespace"), "the right write"),
+        (of_tenant("rights: [read], route_by: namespace"), "the write permission"),
         (of_tenant("rights: [write], route_by: ''"), "the name of a label"),
-        (of_tenant("rights: [write], also_reads: [a]"), "the right read"),
+        (of_tenant("rights: [write], also_reads: [a]"), "the read permission"),
         (of_tenant("rights: [read], also_reads: [later]"), "also_reads has later, which is not listed"),
         (format!("operator_tokens: [{}]", token("rights: [write], route_by: n")), "not for operator_tokens"),
     ] {

@@ -270,7 +270,7 @@ async fn a_feature_waits_for_the_last_old_node_and_stays_enabled_under_each_lead
     let second = wait_for_leader(&rest).await;
     assert_eq!(missing(&second).await, [""; 0]);
     let rejected = join(&second, "z", older).await.unwrap_err().to_string();
-    assert!(rejected.starts_with("this cluster uses ha-pairs, which the program of z does not read"), "{rejected}");
+    assert!(rejected.starts_with("this cluster uses ha-pairs, which the binary of z does not read"), "{rejected}");
     let unsupported = NodeBinary { reads: Features::from_bits((1 << 20) - 1), ..NodeBinary::this() };
     let rejected = join(&second, "z", unsupported).await.unwrap_err().to_string();
     assert!(rejected.starts_with("z runs a version before 0.9"), "{rejected}");

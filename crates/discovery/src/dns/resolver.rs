@@ -21,13 +21,13 @@ pub(crate) enum LookupError {
     Io(#[from] io::Error),
     #[error("{0:?} cannot be a name")]
     Name(String),
-    #[error("no answer within {} seconds", RESPONSE_TIMEOUT.as_secs())]
+    #[error("no response within {} seconds", RESPONSE_TIMEOUT.as_secs())]
     Timeout,
-    #[error("the answer is damaged")]
+    #[error("the response is corrupt")]
     Corrupt,
-    #[error("the server answers with the error \"{0}\"")]
+    #[error("the server responds with the error \"{0}\"")]
     Code(ResponseCode),
-    #[error("look up {0:?}: no server gives a good answer")]
+    #[error("look up {0:?}: no server gives a valid response")]
     NoValidResponse(String),
 }
 

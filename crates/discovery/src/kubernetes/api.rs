@@ -158,9 +158,11 @@ pub(crate) enum KubernetesError {
     Body(#[from] BodyError),
     #[error("{0}")]
     Split(#[from] SplitError),
-    #[error("the API server does not answer")]
+    #[error("the API server does not respond")]
     Timeout,
-    #[error("the account has no right to {right}. Add it to its Role or ClusterRole. The API server says: {message}")]
+    #[error(
+        "the account has no permission to {right}. Add it to its Role or ClusterRole. The API server says: {message}"
+    )]
     Forbidden { right: String, message: String },
     #[error("the API server does not know the client, whose token or certificate may have expired: {0}")]
     Unauthorized(String),
@@ -414,7 +416,7 @@ mod tests {
         ] {
             let status = Status { code: 403, message: "no".to_owned(), ..Status::default() };
             let error = KubernetesError::from_status(status, verb, &selection(kind, namespace)).to_string();
-            assert!(error.contains(&format!("no right to {expected}.")), "{error}");
+            assert!(error.contains(&format!("no permission to {expected}.")), "{error}");
         }
     }
 

@@ -99,8 +99,8 @@ async fn targets_outlive_revoked_rights() {
     }
     assert_eq!(addresses(&known.borrow_and_update()).len(), 2);
     api.send([added(pod("c", "10.0.0.3"))]);
-    assert!(dependencies.shared.problems.current()[0].description.contains("no right to list \"pods\""));
-    assert!(discovery.errors()[0].contains("no right to list \"pods\""));
+    assert!(dependencies.shared.problems.current()[0].description.contains("no permission to list \"pods\""));
+    assert!(discovery.errors()[0].contains("no permission to list \"pods\""));
     api.change(|served| served.forbidden.clear());
     wait_for(&mut known, "with rights", |known| addresses(known).len() == 3).await;
     while !dependencies.shared.problems.current().is_empty() {

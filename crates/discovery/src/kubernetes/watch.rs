@@ -227,7 +227,7 @@ impl Reflector {
     fn succeeded(&mut self) {
         self.problem.clear();
         if self.api.is_away.swap(false, Ordering::Relaxed) {
-            info!("the API server of Kubernetes answers again");
+            info!("the API server of Kubernetes responds again");
         }
         if self.logged.take().is_some() {
             info!(selection = %self.selection, "Kubernetes objects are read again");
@@ -252,7 +252,7 @@ impl Reflector {
         }
         if error.is_silence() {
             if !self.api.is_away.swap(true, Ordering::Relaxed) {
-                warn!(%error, "the API server of Kubernetes does not answer, known objects stay");
+                warn!(%error, "the API server of Kubernetes does not respond, known objects stay");
             }
         } else if self.logged.replace(discriminant(error)) != Some(discriminant(error)) {
             warn!(selection = %self.selection, %error, "read Kubernetes objects failed, known ones stay");

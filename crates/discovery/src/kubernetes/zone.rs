@@ -24,7 +24,7 @@ pub struct ZoneError(Problem);
 enum Problem {
     #[error(transparent)]
     Api(#[from] KubernetesError),
-    #[error("the answer of the API server is no list of nodes: {0}")]
+    #[error("the response of the API server is no list of nodes: {0}")]
     InvalidResponse(#[from] serde_json::Error),
     #[error("Kubernetes has no node {0:?}")]
     NoNode(String),
@@ -101,6 +101,6 @@ mod tests {
         assert!(zone("c").await.unwrap_err().contains("\"c\" has no label topology.kubernetes.io/zone"));
         assert!(zone("d").await.unwrap_err().contains("no node \"d\""));
         api.change(|served| served.forbidden.push("nodes".to_owned()));
-        assert!(zone("a").await.unwrap_err().contains("no right to list \"nodes\""));
+        assert!(zone("a").await.unwrap_err().contains("no permission to list \"nodes\""));
     }
 }

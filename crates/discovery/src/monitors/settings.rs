@@ -13,8 +13,8 @@ pub(super) enum MonitorError {
     #[error("{kind} {name:?} in namespace {namespace:?} does not exist, or has no text in {key:?}")]
     Missing { kind: &'static str, namespace: String, name: String, key: String },
     #[error(
-        "{kind} {name:?} in namespace {namespace:?} was not read. If the log has no other reason, Narthex lacks the right \
-         to list and watch {resource:?} there"
+        "{kind} {name:?} in namespace {namespace:?} was not read. If the logs have no other reason, Narthex lacks the \
+         permission to list and watch {resource:?} there"
     )]
     Unread { kind: &'static str, resource: &'static str, namespace: String, name: String },
     #[error("scrapeClass {0:?} is defined in a Prometheus object, and Narthex reads none: leave it out")]

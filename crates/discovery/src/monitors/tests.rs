@@ -184,7 +184,7 @@ async fn objects_and_their_secrets_are_followed() {
         let is_reason = move |object: &MonitoringObject| matches!(&object.wants, Contribution::Nothing(why) if why.contains(reason));
         move |known: &[MonitoringObject]| known.len() == 2 && is_reason(&known[1])
     };
-    wait_for(&mut known, "without the right", lacks("right to list and watch \"secrets\"")).await;
+    wait_for(&mut known, "without the right", lacks("permission to list and watch \"secrets\"")).await;
     api.change(|served| served.forbidden.clear());
     wait_for(&mut known, "without the secret", lacks("Secret \"access\" in namespace \"shop\" does not exist")).await;
     let now = known.borrow_and_update().clone().unwrap();
@@ -239,7 +239,7 @@ async fn a_rejected_object_gets_one_event_with_the_reason() {
         served.forbidden.push("namespaces/shop/events".to_owned());
     });
     let error = monitors.create_events(&rejected("makes no job: c"), TimestampMs(0)).await.unwrap_err().to_string();
-    assert!(error.contains("no right to create \"events\" in namespace \"shop\""), "{error}");
+    assert!(error.contains("no permission to create \"events\" in namespace \"shop\""), "{error}");
 }
 
 fn namespace(name: &str, labels: Value) -> Value {

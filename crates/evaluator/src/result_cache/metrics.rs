@@ -27,7 +27,7 @@ impl Metrics {
                 &self.unvalidated,
             ),
             ("narthex_querier_cache_reused_steps", "Steps that came from the cache", &self.reused_steps),
-            ("narthex_querier_cache_evictions", "Results that were dropped to make room", &self.evictions),
+            ("narthex_querier_cache_evictions", "Results that were dropped to free memory", &self.evictions),
         ] {
             registry.register(name, help, counter.clone());
         }

@@ -83,7 +83,7 @@ async fn a_new_group_has_time_to_start_and_is_named_if_it_does_not() {
     let fake = moved_unnoticed();
     let (cluster, _, _sender) = cluster(&fake, fake.fake_cluster.lock().map());
     set_fault_of_new_group(&fake, Fault::Fails);
-    let expected = format!("group 4: samples {RECENT} may be missing: no quorum of its replicas answered");
+    let expected = format!("group 4: samples {RECENT} may be missing: no quorum of its replicas responded");
     assert_eq!(read(&cluster, request(RECENT)).await.unwrap().1, [expected]);
     let starts = async {
         tokio::time::sleep(Duration::from_secs(1)).await;

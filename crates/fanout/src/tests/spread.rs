@@ -51,6 +51,6 @@ async fn one_replica_of_each_group_counts_its_series_and_silent_groups_are_repor
     }
     let (found, warnings) = cluster.cardinality(TenantId::anonymous()).await;
     assert_eq!(found.len(), 1);
-    assert_eq!(warnings, ["group 0: its series are not counted: no replica answered"]);
+    assert_eq!(warnings, ["group 0: its series are not counted: no replica responded"]);
     assert_eq!(fake.live.load(Ordering::SeqCst), 0);
 }

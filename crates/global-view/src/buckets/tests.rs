@@ -306,7 +306,7 @@ async fn a_running_compactor_is_followed_and_downsampled_blocks_are_read_when_ra
     refresh(&store).await;
     assert!(store.view.infos().is_empty());
     check(&store, "m", &[("site=eu", &[240])]).await;
-    assert!(store.view.infos()[0].ends_with("the answer uses history that is downsampled to 5m"));
+    assert!(store.view.infos()[0].ends_with("the result uses data that is downsampled to 5m"));
     check(&store, r#"m{site="us"}"#, &[]).await;
 }
 
@@ -322,7 +322,7 @@ async fn downsampled_history_is_served_with_a_warning_but_not_to_a_client_that_r
         Store { view, buckets: buckets.clone() }
     };
     let warning = check_incomplete(&store(ViewScope::Served), "m", &[("site=eu", &[240]), ("site=us", &[1])]).await;
-    assert_eq!(warning, "some samples are averages of history that is downsampled to 5m");
+    assert_eq!(warning, "some samples are averages of data that is downsampled to 5m");
     let warning = check_incomplete(&store(ViewScope::ServedRaw), "m", &[("site=us", &[1])]).await;
     assert!(warning.ends_with("downsampled samples are not served to a Thanos querier"), "{warning}");
     check(&store(ViewScope::ServedRaw), r#"m{site="us"}"#, &[("site=us", &[1])]).await;

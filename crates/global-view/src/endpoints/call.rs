@@ -27,7 +27,7 @@ pub(crate) enum CallError {
     /// The endpoint returned an error.
     #[error("{0}")]
     Rejected(String),
-    #[error("no answer for {}", DurationMs(.0.as_millis() as i64))]
+    #[error("no response for {}", DurationMs(.0.as_millis() as i64))]
     Silent(Duration),
     #[error("invalid response: {}", clipped(&.0.to_string()))]
     Invalid(#[from] DecodeError),

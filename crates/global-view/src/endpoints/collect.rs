@@ -151,8 +151,10 @@ impl Call<'_> {
                 match replica {
                     None => missing.add(format!("{endpoint} has failed, its samples are missing: {error}")),
                     Some(replica) => {
-                        let info =
-                            format!("{endpoint} has failed, but its replica {} has answered: {error}", replica.address);
+                        let info = format!(
+                            "{endpoint} has failed, but its replica {} has responded: {error}",
+                            replica.address
+                        );
                         infos.lock().texts.insert(info);
                     }
                 }

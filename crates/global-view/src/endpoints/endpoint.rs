@@ -204,13 +204,13 @@ impl Endpoint {
         match response {
             Ok(announced) => {
                 if state.error.take().is_some() || state.announced.is_none() {
-                    info!(endpoint = self.address, component = announced.component, "endpoint answers");
+                    info!(endpoint = self.address, component = announced.component, "endpoint responds");
                 }
                 state.announced = Some((Arc::new(announced), process::clock::now()));
             }
             Err(error) => {
                 if state.error.replace(error.to_string()).is_none() {
-                    warn!(endpoint = self.address, %error, "endpoint does not answer");
+                    warn!(endpoint = self.address, %error, "endpoint does not respond");
                 }
             }
         }

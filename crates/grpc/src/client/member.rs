@@ -171,7 +171,7 @@ impl Remote {
             self.traffic.id_misses.inc();
             reply = self.fetch_once(&fetch, None).await?;
         }
-        reply.map_err(|error| self.replication_link.rpc_error(&format_args!("read answer: {error}")))
+        reply.map_err(|error| self.replication_link.rpc_error(&format_args!("read response: {error}")))
     }
 
     async fn fetch_once(

@@ -46,7 +46,7 @@ impl RemoteScraper {
                 decoded.keep(bytes)?;
                 let text = String::from_utf8(pieces.concat());
                 drop(pieces);
-                let text = text.map_err(|_| link.rpc_error(&"the answer is not valid UTF-8"))?;
+                let text = text.map_err(|_| link.rpc_error(&"the response is not valid UTF-8"))?;
                 read(&text).map_err(|error| RpcError(error.to_string()))
             };
             reading.decode_within(&limits, decode).await

@@ -452,7 +452,7 @@ fn pairs_beyond_their_limits_are_rejected_and_others_are_stored() {
     assert_eq!(world.send(&[named("more"), named(&"x".repeat(129)), replica_item("a", 100)]), Ok(204));
     let [no_capacity, too_long, stored] = &world.stored[..] else { panic!("{:?}", world.stored) };
     assert!(
-        no_capacity.contains("no room for \"more\"") && too_long.contains("at most 128 bytes"),
+        no_capacity.contains("no capacity for \"more\"") && too_long.contains("at most 128 bytes"),
         "{no_capacity} {too_long}"
     );
     assert!(too_long.contains("label cluster of") && too_long.contains("129 bytes and begins with \"xx"), "{too_long}");

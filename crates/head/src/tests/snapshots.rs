@@ -157,7 +157,7 @@ fn new_chunks_never_replace_those_of_a_lost_file() {
     };
     let (head, _) = open(&disk);
     let expected = error(&head);
-    assert!(expected.contains("chunk at 0 of /data/chunks/00000001 is damaged: the file is missing"), "{expected}");
+    assert!(expected.contains("chunk at 0 of /data/chunks/00000001 is corrupt: the file is missing"), "{expected}");
     // The first chunk after a restart is also at the start of a file.
     fill(&head, &labels("down", 2), 121);
     assert_eq!(error(&head), expected);

@@ -97,7 +97,7 @@ fn each_change_is_logged_once() {
     cluster.check(&[]);
     cluster.create();
     let waits = "the first groups wait for 2 ingesters, and 0 are up";
-    let unplaced = "4 partitions have no owner, so writes to them are refused";
+    let unplaced = "4 partitions have no owner, so writes to them are rejected";
     cluster.check(&["promise: BothOrNothing", &format!("not yet: {waits}"), &format!("not yet: {unplaced}")]);
     cluster.check(&[]);
     cluster.join("1");
@@ -106,7 +106,7 @@ fn each_change_is_logged_once() {
     cluster.join("2");
     cluster.check(&[&format!("resolved: {waits}"), &format!("resolved: {unplaced}")]);
     cluster.set("2", NodeState::Down);
-    let short = "group 0 is short: 2/0000000000000001 is down";
+    let short = "group 0 is degraded: 2/0000000000000001 is down";
     cluster.check(&[&format!("short: {short}")]);
     cluster.check(&[]);
     cluster.set("2", NodeState::Up);

@@ -87,7 +87,7 @@ fn sentence<'a>(shortcomings: impl Iterator<Item = &'a Shortcoming>) -> String {
 fn incomplete(short: &[Shortcoming]) -> Option<Problem> {
     let reasons = sentence(short.iter().filter(|one| one.group().is_none() && one.endangers()));
     let advice = if short.iter().any(|one| matches!(one, Shortcoming::TooFewZones { .. })) {
-        "Start ingesters in other zones. If three nodes share a machine, restart two, each with a new --cluster.zone."
+        "Start ingesters in other zones. If three nodes share a host, restart two, each with a new --cluster.zone."
     } else {
         "Start more ingesters, in as many zones as the replication factor."
     };
@@ -254,8 +254,8 @@ impl RoleOutage {
             Role::Ruler | Role::Ingester => None,
             Role::Scraper => outage("no target is scraped", Critical, Info, false),
             Role::Distributor => outage("remote write works only at queriers", Critical, Info, false),
-            Role::Querier => outage("no query is answered", Critical, Warning, false),
-            Role::Store => outage("answers and rules lack the samples in the bucket", Critical, Warning, true),
+            Role::Querier => outage("all queries fail", Critical, Warning, false),
+            Role::Store => outage("queries and rules lack the samples in the bucket", Critical, Warning, true),
             Role::Compactor => outage("blocks are neither merged nor deleted", Warning, Info, true),
         }
     }

@@ -124,7 +124,7 @@ async fn an_alert_knows_what_has_become_of_its_notification() {
         (alerting("fails, hangs, works", ""), 1, taken.clone()),
         (both(dropping.clone(), alerting("works", "")), 1, taken),
         (alerting("fails", ""), 1, failed("fails", "bad response status 500 Oops")),
-        (both(alerting("hangs", ""), alerting("", "")), 1, failed("hangs", "no answer within 10s")),
+        (both(alerting("hangs", ""), alerting("", "")), 1, failed("hangs", "no response within 10s")),
         (alerting("works", ""), 0, failed("works", "the alert was dropped from the queue before it could be sent")),
         (dropping, 1, Delivery::Dropped),
         (AlertingConfig { alert_relabel_configs, ..alerting("works", "") }, 1, Delivery::Dropped),

@@ -28,7 +28,7 @@ impl Collector for HostMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let now = ConstGauge::new(clock::now().0 as f64 / 1000.0);
         let name = "narthex_clock_timestamp_seconds";
-        let help = "Time of the clock of this machine";
+        let help = "Time of the clock of this host";
         now.encode(encoder.encode_descriptor(name, help, None, now.metric_type())?)?;
         // Without a value nothing is exported, because a free space of 0 would fire an alert.
         let Some(Ok(disk)) = self.storage.as_ref().map(rustix::fs::statvfs) else { return Ok(()) };

@@ -4,9 +4,9 @@ use tempfile::TempDir;
 
 use super::*;
 
-const CORRUPT: &str = "raft directory DIR/raft is damaged (in a cluster, replace this ruler. One process starts after you delete this folder \
-         and the file `owner` beside it. Samples stay; stored rule groups and the deletions of the last \
-         minutes are lost)";
+const CORRUPT: &str = "raft directory DIR/raft is corrupt (in a cluster, replace this ruler. One process starts after \
+         you delete this folder and the file `owner` beside it. Samples stay; stored rule groups and the deletions of \
+         the last minutes are lost)";
 
 impl Db {
     pub(crate) fn write(&self, fill: impl FnOnce(&mut DiskBatch)) -> io::Result<()> {
@@ -94,7 +94,7 @@ fn a_directory_without_its_files_is_damage_and_no_fresh_start() {
 fn another_format_is_rejected() {
     let dir = TempDir::new().unwrap();
     open(&dir, 1).unwrap().write(|batch| batch.put(KEY_FORMAT, &[2])).unwrap();
-    check_rejected(&dir, "raft directory DIR/raft has format 2, this program reads 1");
+    check_rejected(&dir, "raft directory DIR/raft has format 2, this binary reads 1");
 }
 
 /// A directory with 100 entries of 132 bytes each, of which the last 20 were not synced, and its write-ahead log.

@@ -82,7 +82,7 @@ fn a_hole_in_the_log_is_an_error() {
     TypeConfig::run(async move {
         log.blocking_append([entry(0), entry(2)]).await.unwrap();
         let error = log.try_get_log_entries(0..3).await.unwrap_err();
-        assert_eq!(error.to_string(), "log entry 2 is missing or misplaced");
+        assert_eq!(error.to_string(), "Raft log entry 2 is missing or misplaced");
         log.store.db().await.unwrap().write(|batch| batch.put_entry(1, &codec::encode_entry(&entry(7)))).unwrap();
         assert!(log.try_get_log_entries(0..2).await.is_err());
         log.store.db().await.unwrap().write(|batch| batch.put_entry(1, b"?")).unwrap();

@@ -111,7 +111,7 @@ async fn corrupt_positions_are_a_problem() {
     let process = Process::new(FakeWal::new());
     process.disk.replace(Path::new("/data/remote_write.json"), b"{").unwrap();
     let problems = process.start(ENTRY).problems();
-    assert!(problems[0].description.contains("remote_write.json was damaged"), "{problems:?}");
+    assert!(problems[0].description.contains("remote_write.json was corrupt"), "{problems:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -54,7 +54,7 @@ impl GroupLoop {
             Ok(rejected) => {
                 for (write, rejected) in writes.into_iter().zip(rejected) {
                     if let Some(last) = rejected.last() {
-                        debug!(error = last.error, "storage refused samples of a rule");
+                        debug!(error = last.error, "storage rejected samples of a rule");
                     }
                     self.group.written(write, rejected);
                 }

@@ -168,9 +168,12 @@ fn errors_name_the_cause_and_no_password() {
     let mut corrupt = whole.clone();
     *corrupt.last_mut().unwrap() ^= 1;
     for (response, expected) in [
-        ((401, "text/plain", b"who?\n".to_vec()), "/prefix/api/v1/read answers with status 401: who?; check the token"),
+        (
+            (401, "text/plain", b"who?\n".to_vec()),
+            "/prefix/api/v1/read responds with status 401: who?; check the token",
+        ),
         ((404, "text/plain", b"\x1b[2Jno".to_vec()), "status 404:  [2Jno; check the URL"),
-        ((422, "text/plain", b"too many".to_vec()), "refuses even a small part"),
+        ((422, "text/plain", b"too many".to_vec()), "rejects even a small part"),
         ((200, "text/html", b"<html>".to_vec()), "is no endpoint of remote read"),
         ((200, CHUNKS_TYPE, whole[..whole.len() - 1].to_vec()), "ends early"),
         ((200, CHUNKS_TYPE, [&whole[..], "a long error ".repeat(20).as_bytes()].concat()), "ends early: a long error"),

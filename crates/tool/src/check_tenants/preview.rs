@@ -33,7 +33,7 @@ struct Preview {
 enum PreviewError {
     #[error(transparent)]
     Request(#[from] sample_transfer::Error),
-    #[error("the answer is no preview: check the URL")]
+    #[error("the response is no preview: check the URL")]
     Response(#[from] serde_json::Error),
 }
 
@@ -76,7 +76,7 @@ pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console
 /// The server looks only one day ahead, and only at the blocks of its last round.
 fn nothing_removed(stored_blocks: usize) -> &'static str {
     match stored_blocks {
-        0 => "The server has listed no blocks, so nothing was compared. After an import, ask again in a minute.",
+        0 => "The server has listed no blocks, so nothing was compared. After an import, try again in a minute.",
         _ => "This file removes nothing more a day after the reload. A shorter retention may remove series later.",
     }
 }

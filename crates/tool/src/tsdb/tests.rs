@@ -265,7 +265,7 @@ fn a_conversion_names_each_block_that_it_leaves_out_or_cannot_read() {
     fs::write(data.join(&third).join("chunks/000001"), "damaged!").unwrap();
     let expected = format!(
         "{first} is left out: it has no meta.json\n{second} is left out: it is replaced, or marked for deletion\n\
-         convert block {third}: read block {third}: chunks/000001 is damaged at 0: magic number is 64616d61\n"
+         convert block {third}: read block {third}: chunks/000001 is corrupt at 0: magic number is 64616d61\n"
     );
     assert_eq!(run(&parquet), (CommandOutcome::Failed, expected));
     assert_eq!(fs::read_dir(&parquet).unwrap().count(), 0);

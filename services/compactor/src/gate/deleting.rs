@@ -158,7 +158,7 @@ impl Compactor {
     }
 
     pub(crate) fn skip(&mut self, ulid: Ulid, reason: String) {
-        error!(block_ulid = %ulid, error = reason, "block is damaged and is not merged");
+        error!(block_ulid = %ulid, error = reason, "block is corrupt and is not merged");
         self.skipped.insert(ulid, reason);
         self.show_skipped();
     }
@@ -241,7 +241,7 @@ impl Compactor {
             }
         }
         if let Err(e) = self.write_expired().await {
-            warn!(error = chain(&e), "note how far history has expired failed, and is tried again");
+            warn!(error = chain(&e), "recording how far blocks have expired failed; retrying");
         }
     }
 
@@ -322,7 +322,7 @@ impl Compactor {
             let is_merged = signer_and_reason(mark).is_some_and(|(_, reason)| reason.starts_with(MERGED))
                 && !successor.is_some_and(|successor| has_expired(&successor.ulid));
             if is_merged && successor.is_none() {
-                self.keep(*ulid, "the merged block that has its samples is gone or damaged").await;
+                self.keep(*ulid, "the merged block that has its samples is gone or corrupt").await;
                 continue;
             }
             let delay = if is_merged { view.policy.merged_delay } else { view.policy.expired_delay };
@@ -373,7 +373,7 @@ impl Compactor {
         };
         read.insert(successor.ulid, condition);
         if condition == Condition::Corrupt {
-            self.keep(source, "the merged block that has its samples is damaged").await;
+            self.keep(source, "the merged block that has its samples is corrupt").await;
         }
         condition == Condition::Sound
     }

@@ -307,7 +307,7 @@ async fn a_point_without_a_time_is_rejected_and_does_not_stretch_target_info() {
     let resource = json!([attribute("service.name", "s"), attribute("Zone", "a")]);
     let points = [json!({"asInt": 1}), point(0, 0, json!({"asInt": 2}))];
     let (status, text) = server.metric_of(resource, "gauge", json!({"dataPoints": points})).await;
-    assert!(status == 400 && text.starts_with("out of bounds: 1 samples refused"), "{text}");
+    assert!(status == 400 && text.starts_with("out of bounds: 1 samples rejected"), "{text}");
     assert_eq!(
         server.lines(),
         [r#"{Zone="a", __name__="target_info", job="s"} 0 1"#, r#"{__name__="m", job="s"} 0 2"#]

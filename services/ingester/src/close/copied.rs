@@ -152,7 +152,7 @@ impl RangeCloser {
             return Ok(());
         }
         (self.record_loss)(span).await.map_err(|source| CloseError::LossUnrecorded { start, source })?;
-        warn!(start = start.0, "the bucket lacks a closed range, as in a copy of a directory; it has a hole");
+        warn!(start = start.0, "the bucket lacks a closed range, as in a copy of a directory; it has a gap");
         let description = format!("Neither the bucket nor the head has all samples of the closed range {span}.");
         let advice = "If the data directory is a copy, copy it again while its process is stopped.";
         let problem = Problem::warning(ProblemName::SamplesLost, start.0.to_string(), description, advice);

@@ -151,7 +151,7 @@ impl Attempt<'_> {
         if written.skipped_chunks > 0 {
             let start = range.mint.0;
             let chunks = written.skipped_chunks;
-            error!(%tenant, start, chunks, "chunks cannot be read on any member; the range has a hole");
+            error!(%tenant, start, chunks, "chunks cannot be read on any member; the range has a gap");
             uploaded.holes.push(tenant);
         }
         Ok(uploaded)

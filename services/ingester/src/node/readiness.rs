@@ -34,12 +34,12 @@ pub(super) fn not_ready_reasons(ingester: &Ingester, wal_bytes_max: u64) -> Vec<
     let mut reasons = Vec::new();
     let status = ingester.status();
     if let Some(error) = status.wal_failure {
-        reasons.push(format!("the log takes no samples: {error}"));
+        reasons.push(format!("the WAL accepts no samples: {error}"));
     }
     if status.wal_bytes > wal_bytes_max {
         let wal_bytes = status.wal_bytes;
         reasons.push(format!(
-            "the log takes no samples: it holds {wal_bytes} bytes for members that are away, more than \
+            "the WAL accepts no samples: it holds {wal_bytes} bytes for members that are away, more than \
              --wal.retention-bytes={wal_bytes_max}"
         ));
     }

@@ -185,7 +185,7 @@ async fn watch_for_corruption(ingester: Arc<Ingester>, context: Arc<Context>) {
     tokio::select! {
         // Cancel-safe because both only wait.
         corruption = lost_end.wait_for(Option::is_some) => if let Ok(Some(corruption)) = corruption.as_deref() {
-            error!(damage = %corruption, "the directory is damaged; {RESTART_HINT}");
+            error!(damage = %corruption, "the directory is corrupt; {RESTART_HINT}");
             context.config.stop.send_replace(true);
         },
         () = stopped(&mut is_stopped) => {}

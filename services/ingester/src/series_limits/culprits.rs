@@ -142,7 +142,7 @@ impl TenantCulprits {
         culprit.status.series = head.size_of(tenant, *key).series;
         (culprit.status.why, culprit.limit) = (message(&culprit.status, name, limit), limit);
         if self.logged.is_none_or(|logged| now - logged >= EXAMINE_INTERVAL) {
-            warn!(why = culprit.status.why, "new series refused");
+            warn!(why = culprit.status.why, "new series rejected");
             self.logged = Some(now);
         }
         (culprit.status.rejections, culprit.status.last_rejected) = (rejections, now);
@@ -188,10 +188,10 @@ fn message(
         }
     };
     let cause = match label.as_str() {
-        "" => "Other metrics have taken the room".to_owned(),
+        "" => "Other metrics have used up the limit".to_owned(),
         // The series that this batch still gets are not counted yet.
         _ if *series == 0 => format!("Its label {label:?} has the most values"),
         _ => format!("It has {series} series in this ingester, and its label {label:?} has the most values"),
     };
-    format!("too many series: new ones of metric {metric:?} of job {job:?}{tenant} are refused at {limit}. {cause}")
+    format!("too many series: new ones of metric {metric:?} of job {job:?}{tenant} are rejected at {limit}. {cause}")
 }

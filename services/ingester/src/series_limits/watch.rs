@@ -44,8 +44,8 @@ pub(crate) async fn warn_while_replaying<T>(memory: &Memory) -> T {
             error!(
                 used_mib = used >> 20,
                 limit_mib = max >> 20,
-                "the series of the log need more memory than this process has, and it may be killed: start it with more \
-                 memory, then delete the series that are too many"
+                "the series of the WAL need more memory than this process has, and it may be killed: start it with \
+                 more memory, then delete the series that are too many"
             );
             return std::future::pending().await;
         }
@@ -120,7 +120,9 @@ impl Ingester {
             }
             let exhausted = if has_capacity { None } else { exhausted(memory) };
             match (self.admission.is_exhausted.swap(exhausted.is_some(), Ordering::Relaxed), exhausted) {
-                (false, Some(used)) => warn!(used_mib = used >> 20, "the memory is nearly used up: writes are refused"),
+                (false, Some(used)) => {
+                    warn!(used_mib = used >> 20, "the memory is nearly used up: writes are rejected")
+                }
                 (true, None) => info!("memory is free again: writes are accepted"),
                 (false, None) | (true, Some(_)) => {}
             }

@@ -21,7 +21,7 @@ async fn a_corrupt_chunk_is_a_hole_with_a_warning_and_a_problem() {
     let mut selection = after.select(request());
     while selection.next().await.is_some() {}
     let hole = TimeRange::new(NOW, NOW + DurationMs(120));
-    assert_eq!(selection.missing(), [format!("some samples {hole} are lost, because a file in chunks/ is damaged")]);
+    assert_eq!(selection.missing(), [format!("some samples {hole} are lost, because a file in chunks/ is corrupt")]);
     assert_eq!(health.own(NOW)[0].problem.name, "NarthexSamplesLost");
     let mut for_peers = crate::queryable::select(after.head().clone(), request());
     assert!(for_peers.next().await.unwrap().is_err(), "another member may have the chunk");

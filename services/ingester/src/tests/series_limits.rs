@@ -174,7 +174,7 @@ async fn a_metric_with_few_series_is_not_blamed_for_a_full_budget() {
     }
     let batch = group.batch_of("innocent", true, &samples_of(0..9, NOW));
     let PushReply::Limited { why, .. } = group.push(&[0], &batch).await.remove(0) else { panic!("admitted") };
-    assert!(why.contains("\"innocent\"") && why.ends_with("Other metrics have taken the room"), "{why}");
+    assert!(why.contains("\"innocent\"") && why.ends_with("Other metrics have used up the limit"), "{why}");
     assert!(!group.write(&[0], &samples_of(80..81, NOW)).await);
     let problem = group.node(0).limit_problems().remove(0);
     assert!(problem.description.contains("metric \"m\"") && problem.advice.contains("label \"n\""), "{problem:?}");

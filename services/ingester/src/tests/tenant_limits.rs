@@ -66,7 +66,7 @@ async fn max_series_stops_the_largest_metric_of_its_tenant_and_follows_reloads()
     let tenants = Tenants::new(file(Some(100)));
     let ingester = open(&tenants, Memory::default());
     assert_eq!(write(&ingester, "other", "api", 0..1000).await, (1000, String::new()));
-    let why = "too many series: new ones of metric \"m\" of job \"api\" of tenant \"main\" are refused at its \
+    let why = "too many series: new ones of metric \"m\" of job \"api\" of tenant \"main\" are rejected at its \
                max_series of 100. Its label \"n\" has the most values";
     assert_eq!(write(&ingester, "anonymous", "api", 0..1000).await, (100, why.to_owned()));
     assert_eq!(write(&ingester, "anonymous", "node", 0..10).await.0, 10);

@@ -42,7 +42,7 @@ const OWN_STORAGE: &str = "it configures Prometheus' storage; Narthex has its ow
 const NO_CONSOLES: &str = "there are no console templates";
 const AGENT_STORAGE: &str = "an agent keeps what waits for a store, up to --storage.remote.backlog-size";
 const NO_AGENT: &str = "there is no --agent";
-const IN_CLUSTER: &str = "in a cluster, other nodes go on sending, and --wal.retention-bytes limits the backlog";
+const IN_CLUSTER: &str = "in a cluster, other nodes keep sending, and --wal.retention-bytes limits the backlog";
 const TIMESTAMPS: &str = "timestamps are aligned as by default";
 
 /// Flags of Prometheus 3.14, of 2.x, of Debian's package and of earlier releases, that have no effect in any role.
@@ -86,7 +86,7 @@ const OF_PROMETHEUS: &[(&str, Form, &str)] = &[
     ("web.behind-label-proxy", Switch, "no route passes prom-label-proxy unfiltered"),
     ("web.console.libraries", Value, NO_CONSOLES),
     ("web.console.templates", Value, NO_CONSOLES),
-    ("web.local-assets", Value, "the web page is part of the program"),
+    ("web.local-assets", Value, "the web UI is part of the binary"),
     ("web.max-notifications-subscribers", Value, "the limit is always 16"),
     ("web.remote-write-receiver.accepted-protobuf-messages", Value, "both remote write messages are always accepted"),
     ("web.search.max-limit", Value, "the search API is not supported"),

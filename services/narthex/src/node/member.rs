@@ -128,7 +128,7 @@ pub(crate) async fn run_until(
         stopping = host.running.wait(stop_signal) => Ok(stopping?),
         // A rejected ruler keeps running, because the control plane needs its vote even if it has not joined.
         reason = permanent_rejection(presence.join_state()), if setup.roles != RULER => {
-            Err(anyhow!("the cluster refuses this node: {reason}. This node is {name} at {address}"))
+            Err(anyhow!("the cluster rejects this node: {reason}. This node is {name} at {address}"))
         }
         () = reset_requested => Err(Restart.into()),
     };

@@ -108,7 +108,7 @@ impl RunningNode {
                 let unplaced = map.unplaced().count();
                 let waits = map.cluster().is_some() && (unplaced > 0 || map.groups().is_empty());
                 Vec::from_iter(
-                    waits.then(|| format!("{unplaced} partitions are not placed yet: writes to them are refused")),
+                    waits.then(|| format!("{unplaced} partitions are not placed yet: writes to them are rejected")),
                 )
             }));
         }

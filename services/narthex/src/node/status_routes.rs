@@ -100,7 +100,7 @@ impl StatusRoutes {
             JoinState::AwaitsFeatures(features) => {
                 reasons.push(format!("{}. Missing: {features}", membership::AWAITS_FEATURES));
             }
-            JoinState::Rejected(reason) => reasons.push(format!("the cluster refuses this node: {reason}")),
+            JoinState::Rejected(reason) => reasons.push(format!("the cluster rejects this node: {reason}")),
         }
         // A ruler has the map of its voter, which gives its own reasons.
         if self.roles != super::RULER && self.held.map().borrow().cluster().is_none() {

@@ -120,7 +120,7 @@ impl ProcessSource for QueryApiStatus {
     fn notifications(&self) -> Vec<Notification> {
         let mut notifications = self.process.notifications();
         if let RecentSamples::Local(local) = &self.recent {
-            let log_failure = local.ingester.status().wal_failure.map(|e| format!("the log takes no samples: {e}"));
+            let log_failure = local.ingester.status().wal_failure.map(|e| format!("the WAL accepts no samples: {e}"));
             let problems = log_failure.into_iter().chain(local.bucket_status.message()).chain(local.time.message());
             notifications.extend(problems.map(|text| Notification { text, date: clock::now(), active: true }));
         }

@@ -28,7 +28,7 @@ impl AcceptBucketFlags {
         startup::block_on(async {
             let cluster = self.cluster.to_string();
             self.bucket.open(&self.storage)?.accept_for(&cluster, process::clock::now()).await?;
-            Ok(writeln!(io::stderr(), "within a minute, the nodes of {cluster} use this bucket and refuse any other")?)
+            Ok(writeln!(io::stderr(), "within a minute, the nodes of {cluster} use this bucket and reject any other")?)
         })
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct CompareFlags {
     url: String,
     #[command(flatten)]
     connection: ConnectionFlags,
-    /// The server whose results count as right. Any Prometheus API works.
+    /// The server whose results count as correct. Any Prometheus API works.
     #[arg(long = "reference", value_name = "URL")]
     reference: String,
     /// HTTP client configuration file for the reference, in the format of `http_config`.

@@ -268,7 +268,7 @@ pub(crate) fn compressed(content_type: String, encoding: ContentEncoding, body: 
 }
 
 fn failed() -> Response {
-    text(StatusCode::INTERNAL_SERVER_ERROR, "internal error: the response could not be written, see the log\n")
+    text(StatusCode::INTERNAL_SERVER_ERROR, "internal error: the response could not be written, see the logs\n")
 }
 
 pub(crate) fn empty(status: StatusCode) -> Response {

@@ -158,7 +158,7 @@ async fn match_unnamed(
 }
 
 fn late() -> ApiError {
-    ApiError::new(ErrorType::Timeout, "the request took longer than --query.timeout: ask with a lower limit")
+    ApiError::new(ErrorType::Timeout, "the request took longer than --query.timeout: retry with a lower limit")
 }
 
 /// The time that the heads hold.

@@ -117,7 +117,7 @@ async fn scrapers_that_do_not_answer_are_reported() {
         replies.warnings,
         [
             "scraper s1 did not respond, its targets may be missing: connection refused",
-            "scraper s3 did not respond, its targets may be missing: no answer within 50ms",
+            "scraper s3 did not respond, its targets may be missing: no response within 50ms",
             "scraper s4 did not respond, its targets may be missing: starting",
         ]
     );

@@ -385,7 +385,7 @@ async fn a_silent_endpoint_fails() {
     (options.addresses, options.limits.silence_max) = (vec![fake.address.clone()], Duration::from_millis(100));
     // On a slow machine `Info` is late, too, with the same result.
     let found = Querier::start(&[], options).await.samples("x", &[]).await;
-    assert!(found.len() == 1 && found[0].ends_with("its samples are missing: no answer for 100ms"), "{found:?}");
+    assert!(found.len() == 1 && found[0].ends_with("its samples are missing: no response for 100ms"), "{found:?}");
 }
 
 #[tokio::test]
@@ -672,7 +672,7 @@ async fn a_store_gateway_is_asked_more_coarsely_for_the_time_before_its_first_sa
     assert_eq!(querier.value("sum_over_time(x[3h])", "10799").await, 12.0 * 111.0);
     let (_, body) = querier.get("/api/v1/query", &[("query", "sum_over_time(x[3h])"), ("time", "10799")]).await;
     let expected =
-        "between 1970-01-01T01:04:00Z and 1970-01-01T01:59:00.001Z, the answer uses history that is downsampled to 5m";
+        "between 1970-01-01T01:04:00Z and 1970-01-01T01:59:00.001Z, the result uses data that is downsampled to 5m";
     assert_eq!(body["infos"][0], expected);
 }
 

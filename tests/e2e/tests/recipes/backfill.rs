@@ -133,7 +133,7 @@ fn the_command_waits_for_a_compactor_that_is_down() -> Result<()> {
     let requests = AtomicU32::new(0);
     let address = fake_server::start(move |_| {
         let (status, body) = match requests.fetch_add(1, Ordering::Relaxed) {
-            0 | 1 => ("503 Service Unavailable", r#"{"error":"the compactor a does not answer"}"#),
+            0 | 1 => ("503 Service Unavailable", r#"{"error":"the compactor a does not respond"}"#),
             2 => ("200 OK", r#"{"block_bytes_max":1}"#),
             _ => ("200 OK", r#"{"status":"success","data":{"groups":[]}}"#),
         };

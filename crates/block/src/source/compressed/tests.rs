@@ -102,7 +102,7 @@ fn every_changed_byte_and_every_cut_is_damage_of_that_file() {
             crate::fuzzing::fuzz_pieces(corrupt);
             let error = open_file(corrupt).and_then(|file| file.read(0, file.len)).unwrap_err();
             let text = error.into_select_error("B").to_string();
-            assert!(text.contains("block B") && text.contains("index is damaged"), "{at}: {text}");
+            assert!(text.contains("block B") && text.contains("index is corrupt"), "{at}: {text}");
         }
     }
 }

@@ -308,7 +308,7 @@ async fn a_node_that_the_cluster_rejects_permanently_ends_with_the_reason() {
     let expected =
         ["is in zone z1, not z9", "node id n is in use by the node at ", "this is cluster \"c\", not \"another\""];
     for (reason, expected) in reasons.iter().zip(expected) {
-        assert!(reason.starts_with("the cluster refuses this node: ") && reason.contains(expected), "{reason}");
+        assert!(reason.starts_with("the cluster rejects this node: ") && reason.contains(expected), "{reason}");
     }
     cluster.stop().await;
 }

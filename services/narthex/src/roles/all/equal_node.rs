@@ -13,7 +13,7 @@ use crate::startup::{block_on, stop_signal};
 pub(super) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
     ensure!(
         flags.bucket.is_given(),
-        "a node of a cluster needs a bucket that all nodes share, because any of them must read the history after the \
+        "a node of a cluster needs a bucket that all nodes share, because any of them must read the blocks after the \
          loss of another: give --objstore.config-file"
     );
     let cluster = flags.cluster.with_address_from_list()?;
