@@ -19,7 +19,7 @@ pub enum FrameError {
     #[error("the message has no frame")]
     Missing,
     /// A newer or older binary wrote the frame.
-    #[error("frame of version {found}, this program reads version {VERSION}")]
+    #[error("frame of version {found}, this binary reads version {VERSION}")]
     Version { found: u32 },
     #[error("frame of {bytes} bytes, at most {max} are allowed")]
     TooLarge { bytes: usize, max: usize },

@@ -186,7 +186,7 @@ impl Binding {
             let other = announced.map(|announced| announced.node).filter(|node| !node.is_empty());
             let other = other.map(|node| format!(", which node {node} has")).unwrap_or_default();
             let description = format!(
-                "The bucket is not the one with this cluster's history{other}: it lacks {lacks}. This node does not \
+                "The bucket is not the one with this cluster's blocks{other}: it lacks {lacks}. This node does not \
                  read or write this bucket, and new samples stay in memory."
             );
             let advice = Advice::from(
@@ -465,7 +465,7 @@ impl Bucket {
     pub(crate) fn binding_warnings(&self, range: TimeRange) -> Option<&'static [&'static str]> {
         match self.verdict() {
             Some(Verdict::Wrong { since, .. }) if range.mint < since - OPEN_TIME => {
-                Some(&["the server has another bucket than the one with its history, so older samples are missing"])
+                Some(&["the server has another bucket than the one with its blocks, so older samples are missing"])
             }
             Some(Verdict::Wrong { .. }) => Some(&[]),
             _ => self.binding.as_ref()?.0.state.lock().local.serves_queries().then_some(&[]),

@@ -27,7 +27,7 @@ use crate::remote::{is_absent, is_transient};
 use crate::stream::merged;
 use crate::{
     BlockReaders, Bucket, DeletionsByCluster, Error, ForeignFolders, ImportOwner, OnFailure, OtherDeletions,
-    imported_block, stream_block, stream_blocks,
+    imported_block, read_labels, stream_block, stream_blocks,
 };
 
 /// Number of blocks that are read concurrently: enough to keep a disk or an object store busy.
@@ -436,49 +436,46 @@ impl Blocks {
         .boxed()
     }
 
-    /// Runs `read` on all blocks of the query. Warnings name the blocks that cannot be read.
-    fn labels(&self, query: LabelQuery, read: LabelRead) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
+    /// The values of the label `name`, or else the label names. Warnings name the blocks that cannot be read.
+    fn labels(
+        &self,
+        name: Option<String>,
+        query: LabelQuery,
+    ) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let this = self.clone();
         async move {
             let missing = this.unread_and_foreign(&query.tenant, query.range);
             let wanted = this.0.known.read().wanted(&query.tenant, query.range);
-            let query = Arc::new(query);
-            let mut values = BTreeSet::new();
-            let mut responses = futures::stream::iter(wanted)
-                .map(|meta| this.read_labels(meta, query.clone(), read.clone()))
-                .buffer_unordered(THREADS_MAX);
-            while let Some(response) = responses.next().await {
-                match response {
-                    Ok(found) => values.extend(found),
-                    Err(warning) => missing.add(warning),
+            let mut texts = BTreeSet::new();
+            // In parts, so that a query keeps few blocks open.
+            for metas in wanted.chunks(THREADS_MAX) {
+                let mut blocks = Vec::new();
+                for opened in futures::future::join_all(metas.iter().map(|meta| this.open_if_closed(meta))).await {
+                    match opened {
+                        Ok(block) => blocks.extend(block),
+                        Err(warning) => missing.add(warning),
+                    }
+                }
+                let read = read_labels(&this.0.readers, blocks, name.clone(), query.clone()).await;
+                let mut read = read.map_err(|_| SelectError::Unavailable("the reader of blocks".to_owned()))?;
+                texts.append(&mut read.texts);
+                for (block, e) in read.failed {
+                    let meta = Arc::new(block.meta().clone());
+                    missing.add(unreadable_warning(meta.ulid, &this.failed(&meta, e).to_string()));
                 }
             }
-            Ok(LabelQueryResult { values: values.into_iter().collect(), missing })
+            Ok(LabelQueryResult { values: texts.into_iter().collect(), missing })
         }
         .boxed()
     }
 
-    async fn read_labels(
-        &self,
-        meta: Arc<BlockMeta>,
-        query: Arc<LabelQuery>,
-        read: LabelRead,
-    ) -> Result<Vec<String>, String> {
-        let block = match self.opened(meta.ulid) {
-            None => self.open(&meta, OPEN_TIMEOUT).await?,
-            opened => opened,
-        };
-        let Some(block) = block else { return Ok(Vec::new()) };
-        let this = self.clone();
-        let reading = self.0.readers.run(move || {
-            read(&block, &query).map_err(|e| unreadable_warning(meta.ulid, &this.failed(&meta, e).to_string()))
-        });
-        reading.await.unwrap_or_else(|e| Err(e.to_string()))
+    async fn open_if_closed(&self, meta: &Arc<BlockMeta>) -> Result<Option<Arc<Block>>, String> {
+        match self.opened(meta.ulid) {
+            None => self.open(meta, OPEN_TIMEOUT).await,
+            opened => Ok(opened),
+        }
     }
 }
-
-/// Reads label names or values of one block.
-type LabelRead = Arc<dyn Fn(&Block, &LabelQuery) -> Result<Vec<String>, ReadError> + Send + Sync>;
 
 /// How long to wait for a block to be opened: half of the remaining time, so that the other half is left for reading
 /// it.
@@ -516,15 +513,11 @@ impl Queryable for Blocks {
     }
 
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
-        self.labels(query, Arc::new(|block, query| block.label_names(&query.matcher_sets)))
+        self.labels(None, query)
     }
 
     fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
-        let name = name.to_owned();
-        self.labels(
-            query,
-            Arc::new(move |block, query| block.first_label_values(&name, &query.matcher_sets, query.limit)),
-        )
+        self.labels(Some(name.to_owned()), query)
     }
 }
 

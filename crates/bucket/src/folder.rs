@@ -93,7 +93,7 @@ impl FolderCalls {
             };
             Ok(tokio::task::spawn_blocking(holding).await?)
         };
-        let no_response = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the folder does not answer"));
+        let no_response = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the folder does not respond"));
         tokio::time::timeout(timeout, run).await.unwrap_or_else(no_response)
     }
 

@@ -59,7 +59,7 @@ pub(crate) struct Region {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("no answer to {tries} requests")]
+#[error("no response to {tries} requests")]
 struct StallError {
     tries: u32,
 }

@@ -23,7 +23,7 @@ const DELETIONS: &str = "deletions";
 /// Maximum number of blocks that the warnings of a response name individually. The others are only counted.
 const NAMED_MAX: usize = 20;
 /// Warnings for tenants about blocks without a `meta.json` in memory. They name no block, which may be another tenant's.
-const NOT_READ_YET: &str = "the list of blocks is still being read, samples may be missing";
+const NOT_READ_YET: &str = "the block list is still being read, samples may be missing";
 const OF_UNKNOWN_TENANT: &str = "a block of an unknown tenant cannot be read, samples may be missing";
 
 /// Whether a block from other software has external labels, which would have to be added to every series.

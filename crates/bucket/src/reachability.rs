@@ -58,7 +58,7 @@ async fn probe<F: Future<Output = Result<(), String>>>(
     let (last, shown) = watch::channel(LastBucketResponse { at: Instant::now(), error: None, failed_at: None });
     health.add_source(move || {
         let last = shown.borrow();
-        let error = last.error.as_deref().unwrap_or("no answer");
+        let error = last.error.as_deref().unwrap_or("no response");
         let description = format!("The bucket cannot be used, so {consequence}: {error}.");
         let advice = "Check the object store, its credentials and the network.";
         let keeps_failing = last.failed_at.is_some_and(|at| at.elapsed() >= INTERVAL);

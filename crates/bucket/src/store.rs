@@ -76,7 +76,7 @@ pub enum Error {
     /// The blocks of an object store cannot be linked into a folder.
     #[error("the blocks are in an object store: copy them from there")]
     NotLocal,
-    #[error("this is not the bucket with the cluster's history: it lacks {lacks}")]
+    #[error("this is not the bucket with the cluster's blocks: it lacks {lacks}")]
     WrongBucket { lacks: &'static str },
     #[error("the local blocks are still being copied to the object store")]
     Moving,

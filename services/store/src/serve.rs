@@ -1,12 +1,11 @@
 //! Serves the requests of queriers.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use block::{Block, ReadError};
-use bucket::{BlockReaders, Bucket, Manifest, OnFailure, merged, stream_blocks};
+use bucket::{BlockReaders, Bucket, Manifest, OnFailure, merged, read_labels, stream_blocks};
 use cluster::ClusterMap;
 use futures::FutureExt;
 use model::{TenantId, TimeRange, TimestampMs};
@@ -228,29 +227,17 @@ impl Store for BlockStore {
     fn labels(&self, blocks: Vec<BlockName>, request: LabelRequest) -> RpcFuture<StoreLabels> {
         let this = self.clone();
         async move {
-            let (opened, _permit) = this.open(&request.query.tenant, blocks).await?;
-            let mut served: Vec<BlockName> = opened.deleted.iter().map(|ulid| ulid.0).collect();
-            let mut values = BTreeSet::new();
-            for serving in opened.serving {
-                let block = serving.block.clone();
-                let LabelRequest { name, query } = request.clone();
-                let read = tokio::task::spawn_blocking(move || match name {
-                    Some(name) => block.first_label_values(&name, &query.matcher_sets, query.limit),
-                    None => block.label_names(&query.matcher_sets),
-                });
-                match read.await.map_err(|e| RpcError(e.to_string()))? {
-                    Ok(found) => {
-                        values.extend(found);
-                        served.extend(serving.names.iter().map(|ulid| ulid.0));
-                    }
-                    // A block that cannot be read is missing from `served`.
-                    Err(e) => drop(this.failed(&serving.block, e)),
-                }
+            let (mut opened, _permit) = this.open(&request.query.tenant, blocks).await?;
+            let LabelRequest { name, query } = request;
+            let limit = query.limit.unwrap_or(usize::MAX);
+            let blocks = opened.serving.iter().map(|serving| serving.block.clone()).collect();
+            let read = read_labels(&this.1, blocks, name, query).await;
+            let read = read.map_err(|_| RpcError("reading the labels of a block panicked".to_owned()))?;
+            for (block, e) in read.failed {
+                opened.serving.retain(|serving| !Arc::ptr_eq(&serving.block, &block));
+                drop(this.failed(&block, e));
             }
-            Ok(StoreLabels {
-                served,
-                values: values.into_iter().take(request.query.limit.unwrap_or(usize::MAX)).collect(),
-            })
+            Ok(StoreLabels { served: names(&opened), values: read.texts.into_iter().take(limit).collect() })
         }
         .boxed()
     }

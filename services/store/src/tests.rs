@@ -19,6 +19,7 @@ use ulid::Ulid;
 use crate::{BlockStore, Config, Limits, Metrics};
 
 mod remote;
+mod small_reads;
 mod tenants;
 
 const HOURS_2: i64 = 7_200_000;

@@ -340,7 +340,7 @@ fn corrected_values_replace_deleted_ones_in_the_server_and_its_backup_and_outlas
 
     let mut server = start(&new)?;
     let rejection = String::from_utf8(server.client.get("/api/v1/backup")?.body)?;
-    ensure!(rejection.contains("not the bucket with the cluster's history"), "{rejection}");
+    ensure!(rejection.contains("not the bucket with the cluster's blocks"), "{rejection}");
     let ready = String::from_utf8(server.client.get("/-/ready")?.body)?;
     let command =
         ready.split_once("`narthex tool ").and_then(|(_, rest)| rest.split('`').next()).context("a command")?;

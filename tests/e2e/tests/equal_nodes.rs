@@ -314,7 +314,7 @@ fn the_longest_retention_holds_and_another_bucket_is_named_with_a_node_that_has_
     let fourth = cluster.add_equal_node()?;
     cluster.start(&fourth)?;
     cluster.until_says("all-1", "NarthexWrongBucket on all-4")?;
-    cluster.until_says("all-1", "this cluster's history, which node all-")?;
+    cluster.until_says("all-1", "this cluster's blocks, which node all-")?;
     Ok(())
 }
 

@@ -260,7 +260,7 @@ impl Move {
         }
         self.binding.save().await?;
         to.write_json(&mark_key(cluster), &new).await?;
-        info!("the object store has the history of the local bucket");
+        info!("the object store has the blocks of the local bucket");
         target.refresh().await
     }
 }

@@ -25,7 +25,7 @@ impl PageCache {
         registry.register("narthex_page_cache_hit_bytes", "Bytes read from the page cache", hit_bytes.clone());
         let help = "Bytes of pages that were fetched from the bucket";
         registry.register("narthex_page_cache_fetched_bytes", help, fetched_bytes.clone());
-        let help = "Pages that could not be written, or were damaged";
+        let help = "Pages that could not be written, or were corrupt";
         registry.register("narthex_page_cache_errors", help, errors.clone());
     }
 }

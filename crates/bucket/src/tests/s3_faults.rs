@@ -119,7 +119,7 @@ async fn a_read_without_a_response_does_not_fail_the_query() {
     let mut selection = blocks.select(everything(usize::MAX));
     assert!(selection.next().await.is_none());
     let named = selection.missing();
-    assert!(named.len() == 1 && named[0].contains(&ulid.to_string()) && named[0].contains("no answer"), "{named:?}");
+    assert!(named.len() == 1 && named[0].contains(&ulid.to_string()) && named[0].contains("no response"), "{named:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

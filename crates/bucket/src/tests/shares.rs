@@ -22,7 +22,7 @@ fn a_folder_that_hangs_takes_few_threads_and_its_calls_time_out() {
             tokio::time::advance(crate::folder::SHORT_TIMEOUT).await;
         };
         let (results, ()) = tokio::join!(calls.collect::<Vec<_>>(), others);
-        assert!(results.into_iter().all(|got| got.unwrap_err().to_string().contains("does not answer")));
+        assert!(results.into_iter().all(|got| got.unwrap_err().to_string().contains("does not respond")));
         let _other_end = std::fs::File::options().read(true).write(true).open(&pipe).unwrap();
         bucket.check_folder().await.expect("it answers again");
     });

@@ -61,6 +61,6 @@ async fn with_tenants_blocks_that_are_not_read_yet_are_not_named() {
         assert!(futures::poll!(&mut refresh).is_pending());
         tokio::task::yield_now().await;
     }
-    assert_eq!(warnings(&blocks, "b").await, ["the list of blocks is still being read, samples may be missing"]);
+    assert_eq!(warnings(&blocks, "b").await, ["the block list is still being read, samples may be missing"]);
     assert_eq!(missing_for_now(&blocks), 1);
 }

@@ -57,7 +57,7 @@ async fn the_excess_of_one_tenant_is_rejected_for_good_and_recorded_only_there()
     let at = clock::now();
     let first = [lines("debug", "shop", 100, at), lines("noise", "shop", 65, at), lines("debug", "search", 5, at)];
     let (status, text) = push(&distributor, &first).await;
-    let why = "5 samples refused: tenant \"a\" is above its max_samples_per_second of 1 (65 samples of the request are stored)\n";
+    let why = "5 samples rejected: tenant \"a\" is above its max_samples_per_second of 1 (65 samples of the request are stored)\n";
     assert_eq!((status, text.as_str()), (400, why));
     let problems = distributor.tenancy.writes.problems(&distributor.tenancy.tenants.current());
     let problems = Vec::from_iter(problems.iter().map(|problem| (problem.subject.as_str(), problem.severity)));

@@ -1,0 +1,79 @@
+//! Checks on which threads small reads are repeated.
+
+use std::collections::HashSet;
+use std::io;
+use std::thread::ThreadId;
+
+use block::{BlockFile, BlockSource, RangeRead, UnmappedBlock};
+use bucket::{BlockReaders, BytesRead, OnFailure, merged, stream_blocks};
+use bytes::Bytes;
+use futures::FutureExt;
+use parking_lot::Mutex;
+
+use super::*;
+
+type Threads = Arc<Mutex<HashSet<ThreadId>>>;
+
+/// A block or file that claims to have a page cache, and records the threads that read it.
+struct Watched<T>(T, Threads);
+
+impl BlockSource for Watched<UnmappedBlock> {
+    fn open(&self, file: BlockFile) -> io::Result<Arc<dyn RangeRead>> {
+        Ok(Arc::new(Watched(self.0.open(file)?, self.1.clone())))
+    }
+
+    fn has_cache(&self) -> bool {
+        true
+    }
+}
+
+impl RangeRead for Watched<Arc<dyn RangeRead>> {
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
+        self.1.lock().insert(std::thread::current().id());
+        // A slow read lets other threads take the jobs of the other blocks.
+        std::thread::sleep(std::time::Duration::from_millis(2));
+        self.0.read(offset, len)
+    }
+}
+
+#[tokio::test]
+async fn a_small_read_of_mapped_blocks_is_repeated_on_the_calling_thread() {
+    let place = TestBucket::new();
+    let blocks = [place.cut(5, own(0)).await, place.cut(5, own(HOURS_2)).await];
+    let expected = directly(&place, &blocks, &all()).await;
+    let (store, _) = place.store(Limits::default());
+    assert!(query(&store, &blocks, all()).await.1.unwrap() == expected);
+    let bytes = BytesRead::default();
+    let repeated = query(&store.counting(bytes.clone()), &blocks, all()).now_or_never();
+    assert!(repeated.expect("it waits for no thread").1.unwrap() == expected);
+    assert!(bytes.bucket() > 0, "its bytes count for the query");
+}
+
+#[tokio::test]
+async fn small_reads_through_a_page_cache_are_repeated_on_one_other_thread() {
+    let place = TestBucket::new();
+    let threads = Threads::default();
+    let cache = Arc::<block::ReadCache>::default();
+    let failed: OnFailure = Arc::new(|e| e.into_select_error(""));
+    let mut ulids = Vec::new();
+    let mut blocks = Vec::new();
+    for number in 0..6 {
+        let ulid = place.cut(5, own(number * HOURS_2)).await;
+        let block = Block::open(Arc::new(Watched(UnmappedBlock(place.path(ulid, "")), threads.clone()))).unwrap();
+        blocks.push((Arc::new(block.with_cache(cache.clone())), failed.clone()));
+        ulids.push(ulid);
+    }
+    let expected = directly(&place, &ulids, &all()).await;
+    let readers = Arc::new(BlockReaders::new(8));
+    for _ in 0..2 {
+        threads.lock().clear();
+        let series = merged(stream_blocks(blocks.clone(), &all(), &readers));
+        assert!(collect(StoreSeries { served: Vec::new(), series }).await.unwrap() == expected);
+    }
+    let threads = threads.lock();
+    assert!(threads.len() == 1 && !threads.contains(&std::thread::current().id()), "{threads:?}");
+}
