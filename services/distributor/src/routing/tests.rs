@@ -2,7 +2,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use batch::Batch;
 use futures::FutureExt;
-use model::DurationMs;
+use model::{DurationMs, TenantId};
 use process::{Process, clock};
 use replication::GroupEntry;
 use replication::replica::{NotNow, PushReply};
