@@ -1,4 +1,4 @@
-//! Homes: tenants that use only some groups. `docs/internals/homes.md` explains why the steps of a change lose nothing.
+//! Homes: tenants that use only some groups. `docs/internals/tenants.md` explains why the steps of a change lose nothing.
 
 mod codec;
 mod plan;

@@ -18,7 +18,7 @@ WARNING: replicas.ingester={{ $count }} leaves {{ . }} without samples: a group 
 {{- end -}}
 {{- $most := divf $partitions (max $groups 1) | ceil | int -}}
 {{- if gt (mul $most $groups 5) (mul $partitions 6) }}
-WARNING: {{ $groups }} groups share {{ $partitions }} partitions unevenly: some own {{ $most }}, and others {{ sub $most 1 }}. See docs/reference/partitions.md.
+WARNING: {{ $groups }} groups share {{ $partitions }} partitions unevenly: some own {{ $most }}, and others {{ sub $most 1 }}. See docs/operate/sizing.md.
 {{- end -}}
 {{- end -}}
 

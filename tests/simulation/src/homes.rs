@@ -22,7 +22,7 @@ const LEAD: DurationMs = DurationMs(8);
 /// Samples are up to this late or early.
 const WINDOW: DurationMs = DurationMs(30);
 
-/// `docs/internals/homes.md` states them.
+/// `docs/internals/tenants.md` states them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     ReadersFirst,

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::{ClusterLink, LocalStorage};
 
-/// `docs/internals/equal-nodes.md` lists what differs between the two.
+/// `docs/internals/all-in-one-nodes.md` lists what differs between the two.
 #[derive(Clone)]
 pub(crate) enum NodeMode {
     Single(Arc<LocalStorage>),
