@@ -1,4 +1,4 @@
-// The syntax of all filter fields. docs/guides/web-page.md describes it.
+// The syntax of all filter fields. docs/guides/web-ui.md describes it.
 import type { Labels } from '../api/types';
 import { labelName, quote, regexOf } from '../format/labels';
 
