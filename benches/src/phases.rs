@@ -25,6 +25,7 @@ mod dashboards;
 mod forward;
 mod history;
 pub(crate) mod kubernetes;
+mod lookups;
 mod moving;
 mod otlp;
 mod promql;

@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::Result;
 
 use super::running::Running;
-use super::{Bench, History, Phase};
+use super::{Bench, History, Phase, lookups};
 use crate::fleet::{Fleet, SERIES_PER_TARGET};
 use crate::queries::{Shape, shapes};
 use crate::report::{Report, Unit, median};
@@ -29,6 +29,7 @@ pub(super) fn measure(bench: &Bench, run: usize, phases: &[Phase], report: &mut 
         write(bench, run, &running, history, Phase::Write1, report)?;
         if phases.contains(&Phase::Query) {
             responses.push((system.kind, query(bench, run, &running, &fleet, history, report)?));
+            lookups::measure(bench, run, &running, &fleet, history, report)?;
         }
         if phases.contains(&Phase::Restart) {
             restart(bench, run, &mut running, &fleet, history, report)?;
