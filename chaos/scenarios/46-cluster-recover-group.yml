@@ -23,8 +23,8 @@ steps:
 - start: ingester-3
 - launch: ingester-1
 - launch: ingester-2
-- says: {page: "{ruler-1}/-/ready", text: "short: ingester-1"}
-- says: {page: "{ruler-1}/-/ready", text: "short: ingester-2"}
+- says: {page: "{ruler-1}/-/ready", text: "degraded: ingester-1"}
+- says: {page: "{ruler-1}/-/ready", text: "degraded: ingester-2"}
 - admin_ends: "recover-group ingester-3"
 - start: distributor-1
 - requests: {least: 100}

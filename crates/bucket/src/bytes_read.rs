@@ -46,6 +46,15 @@ impl BytesRead {
         work()
     }
 
+    /// Runs `work`, and also returns the bytes that it has fetched from the bucket. Its reads count as without this call.
+    pub(crate) fn measure<T>(work: impl FnOnce() -> T) -> (T, u64) {
+        let own = BytesRead::default();
+        let result = own.count(work);
+        BytesRead::add_from_bucket(own.bucket());
+        BytesRead::add_from_cache(own.cache());
+        (result, own.bucket())
+    }
+
     /// Called by a source of blocks that has read from the bucket.
     pub fn add_from_bucket(bytes: u64) {
         add(|counts| &counts.bucket, bytes);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use block::{Block, ReadError};
 use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use storage::LabelQuery;
 use tokio::sync::oneshot::error::RecvError;
 
@@ -14,6 +13,8 @@ use crate::BlockReaders;
 /// Mapped blocks share this many jobs, because waking a thread costs more than most of their reads. Each other block has
 /// its own job, so that their requests overlap.
 const MAPPED_JOBS_MAX: usize = 4;
+/// Maximum number of concurrent jobs of one request. It leaves most threads to the reads of queries.
+const JOBS_MAX: usize = 16;
 
 /// The labels of some blocks.
 #[derive(Default)]
@@ -34,15 +35,15 @@ pub async fn read_labels(
     let request = Arc::new((name, query));
     let (mapped, remote): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|block| block.is_mapped());
     let jobs = mapped.chunks(mapped.len().div_ceil(MAPPED_JOBS_MAX).max(1)).chain(remote.chunks(1));
-    let mut reading = FuturesUnordered::new();
-    for blocks in jobs {
-        let blocks = blocks.to_vec();
+    let jobs = Vec::from_iter(jobs.map(<[_]>::to_vec));
+    let start = |blocks| {
         let request = request.clone();
-        reading.push(readers.run(move || {
+        readers.run(move || {
             let (name, query) = &*request;
-            read_in_turn(blocks, name.as_deref(), query)
-        }));
-    }
+            read_sequentially(blocks, name.as_deref(), query)
+        })
+    };
+    let mut reading = futures::stream::iter(jobs).map(start).buffer_unordered(JOBS_MAX);
     let mut all = BlockLabels::default();
     while let Some(read) = reading.next().await {
         let BlockLabels { texts, failed } = read?;
@@ -56,7 +57,7 @@ pub async fn read_labels(
     Ok(all)
 }
 
-fn read_in_turn(blocks: Vec<Arc<Block>>, name: Option<&str>, query: &LabelQuery) -> BlockLabels {
+fn read_sequentially(blocks: Vec<Arc<Block>>, name: Option<&str>, query: &LabelQuery) -> BlockLabels {
     let mut all = BlockLabels::default();
     for block in blocks {
         let read = match name {

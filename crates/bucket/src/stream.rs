@@ -35,6 +35,8 @@ const SMALL_READ_SERIES_MAX: usize = 128;
 const SMALL_READ_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of small reads in one job. If the page cache has evicted their bytes, they wait for the bucket in turn.
 const READS_PER_JOB_MAX: usize = 16;
+/// Maximum number of small reads that a selection does on the calling thread, which also serves sockets.
+const INLINE_READS_MAX: usize = 32;
 
 /// Limits that all streams of a process share.
 pub struct BlockReaders {
@@ -73,6 +75,7 @@ impl BlockReaders {
         self.threads.run(self.counted(work))
     }
 
+    /// Makes `work` add the bytes that it reads to those of the query.
     fn counted<T, F: FnOnce() -> T>(&self, work: F) -> impl FnOnce() -> T + use<T, F> {
         let bytes = self.bytes.clone();
         move || match bytes {
@@ -110,13 +113,17 @@ impl BlockRead {
         let readers = self.readers.clone();
         let failed = self.failed.clone();
         move || {
-            let matched = known.map_or_else(|| block.find_matching(&request), Ok).map_err(|e| failed(e))?;
-            let step = next_step(&block, &readers, matched).map_err(|e| failed(e))?;
+            let (step, fetched_bytes) = BytesRead::measure(|| {
+                let matched = known.map_or_else(|| block.find_matching(&request), Ok)?;
+                next_step(&block, &readers, matched)
+            });
+            let step = step.map_err(|e| failed(e))?;
+            let needs_no_request = block.is_mapped() || block.has_page_cache() && fetched_bytes == 0;
             let is_small = |(batch, matched): &(SeriesBatch, MatchedSeries)| {
                 let bytes: usize = batch.iter().flat_map(|series| &series.chunks).map(Chunk::effort_bytes).sum();
                 matched.is_at_end() && bytes <= SMALL_READ_BYTES_MAX
             };
-            if (block.is_mapped() || block.has_page_cache()) && step.as_ref().is_none_or(is_small) {
+            if needs_no_request && step.as_ref().is_none_or(is_small) {
                 readers.recent.note(block.meta().ulid.0, &request, Instant::now());
             }
             Ok(step)
@@ -167,6 +174,7 @@ pub fn stream_blocks(
 ) -> Vec<BoxStream<'static, Result<SeriesBatch, SelectError>>> {
     let now = Instant::now();
     let mut streams = Vec::new();
+    let mut inline_reads = 0;
     let mut cached_reads = Vec::new();
     for (block, failed) in blocks {
         let request = request.clone().narrowed(|_| block.has_only_plain_floats());
@@ -183,7 +191,8 @@ pub fn stream_blocks(
         let read = reading.first_step(request, known);
         let first = if is_known {
             let (sender, receiver) = oneshot::channel();
-            if reading.block.is_mapped() {
+            if reading.block.is_mapped() && inline_reads < INLINE_READS_MAX {
+                inline_reads += 1;
                 drop(sender.send(readers.counted(read)()));
             } else {
                 cached_reads.push((read, sender));
@@ -195,10 +204,10 @@ pub fn stream_blocks(
         streams.push(batches(reading, first));
     }
     while !cached_reads.is_empty() {
-        let of_job = cached_reads.split_off(cached_reads.len().saturating_sub(READS_PER_JOB_MAX));
+        let job_reads = cached_reads.split_off(cached_reads.len().saturating_sub(READS_PER_JOB_MAX));
         readers.threads.spawn(readers.counted(move || {
             let steps =
-                Vec::from_iter(of_job.into_iter().filter(|(_, to)| !to.is_closed()).map(|(read, to)| (read(), to)));
+                Vec::from_iter(job_reads.into_iter().filter(|(_, to)| !to.is_closed()).map(|(read, to)| (read(), to)));
             // Sent together, so that they wake the merge once.
             for (step, to) in steps {
                 drop(to.send(step));

@@ -1,4 +1,5 @@
-//! Lets the queries of a tenant share one block list for a moment. The panels of a dashboard would each request it.
+//! Lets the queries of a tenant share one block list for [`BLOCK_LIST_SHARED_FOR`], instead of requesting it for each
+//! selector.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -48,7 +49,7 @@ impl SharedBlockLists {
     }
 
     /// Called when a block cannot be read. The next list may name its replacement, or the cause.
-    pub(crate) fn forget(&self, tenant: &TenantId) {
+    pub(crate) fn invalidate(&self, tenant: &TenantId) {
         self.0.lock().remove(tenant);
     }
 }

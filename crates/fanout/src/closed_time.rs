@@ -32,7 +32,8 @@ pub(crate) async fn skip_closed_time<Q: FanoutRequest>(
     let wait_max = DurationMs(i64::try_from(shared.timing.give_up_after.as_millis()).expect("a short timeout"));
     let cut_before = (shared.clock)() - age - wait_max - CLOCK_SKEW_MAX;
     // The blocks of the query's own time may be merged, and a merged block names no group.
-    let later = clients.index(shared, request.tenant(), TimeRange::new(request.range().maxt, TimestampMs::MAX)).await;
+    let later =
+        clients.fresh_index(shared, request.tenant(), TimeRange::new(request.range().maxt, TimestampMs::MAX)).await;
     let later = later.unwrap_or_default();
     for reader in readers {
         let group = reader.entry().id();

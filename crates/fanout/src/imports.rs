@@ -55,7 +55,7 @@ impl RecentBlocks {
         let mut recent = of_tenant.lock().await;
         if recent.requested_at.is_none_or(|requested| requested.elapsed() >= VALID_FOR) {
             let clients = StoreClients::only_up(shared);
-            let listing = clients.index(shared, tenant, TimeRange::new(since, TimestampMs::MAX));
+            let listing = clients.fresh_index(shared, tenant, TimeRange::new(since, TimestampMs::MAX));
             if let Ok(Some(TenantBlockIndex { entries, foreign, .. })) = tokio::time::timeout(TIMEOUT, listing).await {
                 // An entry whose `meta.json` cannot be read spans all time.
                 let imported =
@@ -108,7 +108,7 @@ impl Cluster {
     pub async fn blocks(&self, tenant: TenantId) -> (Vec<String>, Vec<String>) {
         let shared = self.shared();
         let always = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
-        let index = StoreClients::live(shared).index(shared, &tenant, always).await;
+        let index = StoreClients::live(shared).fresh_index(shared, &tenant, always).await;
         let is_recent = index.as_ref().is_some_and(|index| shared.is_recent(index));
         let mut entries = index.unwrap_or_default().entries;
         entries.retain(|entry| entry.unreadable.is_none());

@@ -53,7 +53,7 @@ impl fmt::Display for MissingReason {
             MissingReason::Manifest => f.write_str("the manifest of a closed range could not be read"),
             MissingReason::Block(IndexEntry::UNNAMED) => f.write_str("a block of an unknown tenant could not be read"),
             MissingReason::Block(name) => write!(f, "block {} could not be read", Ulid(*name)),
-            MissingReason::Index => f.write_str("no store has a recent list of the blocks"),
+            MissingReason::Index => f.write_str("no store has a recent block list"),
             MissingReason::Hole => f.write_str("acknowledged samples were lost"),
             MissingReason::Map => f.write_str("the cluster map is not known yet"),
             MissingReason::OutdatedMap => f.write_str("the cluster map of this node is outdated"),

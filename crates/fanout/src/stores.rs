@@ -160,41 +160,52 @@ impl StoreClients {
         self.first(shared, &key, |_, store| store.describe(blocks.clone()), |_| true).await.unwrap_or_default()
     }
 
-    /// Lists the blocks in a range. Prefers a recent listing.
+    /// Lists the blocks in a range, from the list that the tenant's queries share if possible.
     pub(crate) async fn index(
         &self,
         shared: &FanoutState,
         tenant: &TenantId,
         range: TimeRange,
     ) -> Option<TenantBlockIndex> {
-        let map_version = shared.map().version();
-        let list = match shared
-            .block_lists
-            .get(tenant, range, map_version)
-            .filter(|list| shared.is_recent_age(list.age()))
-        {
-            Some(list) => list,
-            None => {
-                let requested_at = Instant::now();
-                let range = SharedBlockLists::widen(range);
-                let index = self.request_index(shared, tenant, range).await?;
-                let list =
-                    Arc::new(SharedBlockList { index, range, map_version, requested_at, received_at: Instant::now() });
-                shared.block_lists.insert(tenant, list.clone());
-                list
-            }
+        let Some(index) = self.shared_list(shared, tenant, range).await?.within(range) else {
+            return self.fresh_index(shared, tenant, range).await;
         };
-        let index = match list.within(range) {
-            Some(index) => index,
-            None => self.request_index(shared, tenant, range).await?,
-        };
-        for (seen, is_written) in [(&shared.seen_written, true), (&shared.seen_imported, false)] {
-            let entries = index.entries.iter().filter(|entry| entry.origin.is_some() == is_written);
-            seen.note(tenant, range, entries.map(|entry| (entry.block, entry.range)));
-        }
+        record_seen(shared, tenant, range, &index);
         Some(index)
     }
 
+    /// Like [`StoreClients::index`], but always calls a store.
+    pub(crate) async fn fresh_index(
+        &self,
+        shared: &FanoutState,
+        tenant: &TenantId,
+        range: TimeRange,
+    ) -> Option<TenantBlockIndex> {
+        let index = self.request_index(shared, tenant, range).await?;
+        record_seen(shared, tenant, range, &index);
+        Some(index)
+    }
+
+    async fn shared_list(
+        &self,
+        shared: &FanoutState,
+        tenant: &TenantId,
+        range: TimeRange,
+    ) -> Option<Arc<SharedBlockList>> {
+        let map_version = shared.map().version();
+        let known = shared.block_lists.get(tenant, range, map_version);
+        if known.as_ref().is_some_and(|list| shared.is_recent_age(list.age())) {
+            return known;
+        }
+        let requested_at = Instant::now();
+        let range = SharedBlockLists::widen(range);
+        let index = self.request_index(shared, tenant, range).await?;
+        let list = Arc::new(SharedBlockList { index, range, map_version, requested_at, received_at: Instant::now() });
+        shared.block_lists.insert(tenant, list.clone());
+        Some(list)
+    }
+
+    /// Prefers a recent listing.
     async fn request_index(
         &self,
         shared: &FanoutState,
@@ -204,6 +215,13 @@ impl StoreClients {
         let call = |node: &NodeId, store: &dyn Store| shared.measured(node, store.index(tenant.clone(), range));
         let is_recent = |index: &TenantBlockIndex| shared.is_recent(index);
         self.first(shared, tenant.as_str().as_bytes(), call, is_recent).await.map_or_else(|old| old, Some)
+    }
+}
+
+fn record_seen(shared: &FanoutState, tenant: &TenantId, range: TimeRange, index: &TenantBlockIndex) {
+    for (seen, is_written) in [(&shared.seen_written, true), (&shared.seen_imported, false)] {
+        let entries = index.entries.iter().filter(|entry| entry.origin.is_some() == is_written);
+        seen.note(tenant, range, entries.map(|entry| (entry.block, entry.range)));
     }
 }
 
@@ -323,7 +341,7 @@ pub(crate) async fn read_blocks<Q: FanoutRequest>(
         }
     }
     if !requests.wanted.is_empty() {
-        shared.block_lists.forget(request.tenant());
+        shared.block_lists.invalidate(request.tenant());
     }
     ServedBlocks { parts, unserved: requests.wanted.into_keys().collect() }
 }

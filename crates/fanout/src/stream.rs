@@ -315,7 +315,7 @@ impl ResponseStream {
     }
 
     async fn replace_blocks(&mut self, node: &NodeId, blocks: &[BlockName]) {
-        self.shared.block_lists.forget(self.request.tenant());
+        self.shared.block_lists.invalidate(self.request.tenant());
         let mut retry = BTreeSet::new();
         for block in blocks {
             let failed = self.failures.entry(*block).or_default();

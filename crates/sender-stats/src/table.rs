@@ -118,7 +118,7 @@ impl WriteTable {
     /// The routed samples with a timestamp in this minute that all nodes have stored, as far as this one knows. Leaves
     /// out those of the request with this fingerprint.
     pub fn routed_samples(&self, tenant: &TenantId, minute: i64, fingerprint: u32) -> u64 {
-        self.0.lock().tenants.get(tenant).map_or(0, |tenant| tenant.routed.of_other_requests(minute, fingerprint))
+        self.0.lock().tenants.get(tenant).map_or(0, |tenant| tenant.routed.samples_excluding(minute, fingerprint))
     }
 
     /// Adds the routed samples of a request, after [`WriteTable::record_stored`].
@@ -126,7 +126,7 @@ impl WriteTable {
         let mut table = self.0.lock();
         let Some(tenant) = table.tenants.get_mut(tenant) else { return };
         let now = Instant::now();
-        by_minute.for_each(|request| tenant.routed.add_own(request, now));
+        by_minute.filter(|request| request.samples > 0).for_each(|request| tenant.routed.add_own(request, now));
     }
 
     /// Adds the routed samples of a tenant from the reports of other nodes.

@@ -146,7 +146,7 @@ impl Ingester {
     /// Descriptions of the holes in a range, for `warnings`.
     fn lost(&self, range: TimeRange) -> Vec<String> {
         let describe =
-            |hole: TimeRange| format!("samples {hole} were lost when the WAL was corrupt, or with an earlier cluster");
+            |hole: TimeRange| format!("samples {hole} were lost to WAL corruption, or with an earlier cluster");
         self.holes().into_iter().filter(|hole| hole.overlaps(&range)).map(describe).collect()
     }
 

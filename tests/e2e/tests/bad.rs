@@ -360,7 +360,7 @@ fn answers_always_name_corrupt_samples() -> Result<()> {
         for path in ["query?query=up", "series?match[]=damaged", "labels"] {
             let response = server.client.get(&format!("/api/v1/{path}"))?;
             let text = String::from_utf8_lossy(&response.body).into_owned();
-            ensure!(text.contains("were lost when the WAL was corrupt"), "{start}: {path}: {text}");
+            ensure!(text.contains("were lost to WAL corruption"), "{start}: {path}: {text}");
             if path.starts_with("query") {
                 let parsed = canary::InstantResponse::parse(text.as_bytes());
                 ensure!(parsed.is_ok_and(|response| response.is_final()), "{start}: {text}");

@@ -489,7 +489,7 @@ fn move_into_cluster(tool: &Tool, source: &str) -> Result<()> {
     ensure!(fs::read_dir(tool.path("tmp"))?.count() == 0, "the files of the killed run are left");
 
     let mut querier = Client::new(cluster.http("querier-1"), PATIENCE);
-    let found = api::query(&mut querier, "m[800d]", now_ms())?;
+    let found = wait::until_ok("the store serves", PATIENCE, || api::query(&mut querier, "m[800d]", now_ms()))?;
     let series = found.result.series();
     ensure!(series.len() == 2 && series.iter().all(|one| one.labels.len() == 2), "{found:?}");
     let values = series.iter().flat_map(|one| &one.samples).map(|(_, value)| value);

@@ -33,7 +33,7 @@ impl Routing {
     }
 
     /// A selector for each label and value by which series are routed to `team`.
-    pub fn selectors_of(&self, team: &TenantId) -> Vec<Vec<Matcher>> {
+    pub fn route_selectors(&self, team: &TenantId) -> Vec<Vec<Matcher>> {
         let values = self.by_value.iter().filter(|(_, index)| self.teams[**index] == *team);
         let values = values.map(|(value, _)| String::from_utf8_lossy(value));
         values.flat_map(|value| self.labels.iter().map(move |label| vec![Matcher::equal(label, &value)])).collect()

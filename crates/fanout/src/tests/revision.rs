@@ -18,6 +18,7 @@ async fn revision(cluster: &Cluster, since: Option<&Revision>) -> Option<Revisio
 
 /// Compares a new revision with `earlier`, which it replaces.
 async fn unchanged_before(cluster: &Cluster, earlier: &mut Revision) -> i64 {
+    tokio::time::sleep(storage::BLOCK_LIST_SHARED_FOR).await;
     let later = revision(cluster, Some(earlier)).await.unwrap();
     let before = later.unchanged_before(earlier, everything());
     *earlier = later;

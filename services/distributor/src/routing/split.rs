@@ -181,9 +181,10 @@ impl TenantPart {
     pub(super) fn fingerprint(&self) -> u32 {
         let add = |hash, item: &Item| match item {
             Item::Float(at, _) | Item::Histogram(at, _) => xxh3_64_with_seed(&at.to_le_bytes(), hash),
+            Item::Series { labels, .. } => xxh3_64_with_seed(&self.labels[labels.clone()], hash),
             _ => hash,
         };
-        self.items.iter().fold(xxh3_64_with_seed(&self.labels, 0), add) as u32
+        self.items.iter().fold(0, add) as u32
     }
 }
 

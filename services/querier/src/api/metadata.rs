@@ -30,7 +30,7 @@ pub(super) async fn of_tenant(
     let now = process::clock::now();
     let range = TimeRange::new(now - RECENT, now + RECENT);
     let query =
-        LabelQuery { tenant: tenant.clone(), range, matcher_sets: file.routing.selectors_of(tenant), limit: None };
+        LabelQuery { tenant: tenant.clone(), range, matcher_sets: file.routing.route_selectors(tenant), limit: None };
     let names: HashSet<String> = match api.evaluator.store().label_values(METRIC_NAME, query).await {
         Ok(found) => {
             missing.add_all(&found.missing);
@@ -41,17 +41,17 @@ pub(super) async fn of_tenant(
             return all;
         }
     };
-    let mut of_routers = Families::new();
+    let mut router_families = Families::new();
     for router in routers {
         let mut routed = source.metadata(router, family, missing).await;
         routed.retain(|family, found| {
             let mut suffixes = found.iter().flat_map(|metadata| suffixes(metadata.metric_type));
             names.contains(family) || suffixes.any(|suffix| names.contains(&format!("{family}{suffix}")))
         });
-        merge(&mut of_routers, routed);
+        merge(&mut router_families, routed);
     }
-    of_routers.append(&mut all);
-    of_routers
+    router_families.append(&mut all);
+    router_families
 }
 
 /// What the names of a family's series may have after the name of the family.

@@ -34,8 +34,8 @@ impl RangeRead for Watched<Arc<dyn RangeRead>> {
 
     fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
         self.1.lock().insert(std::thread::current().id());
-        // A slow read lets other threads take the jobs of the other blocks.
-        std::thread::sleep(std::time::Duration::from_millis(2));
+        // Lets other threads take the jobs of the other blocks.
+        std::thread::yield_now();
         self.0.read(offset, len)
     }
 }
