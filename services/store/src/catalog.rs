@@ -20,7 +20,7 @@ use tracing::warn;
 use ulid::Ulid;
 
 use crate::Metrics;
-use crate::headers::Headers;
+use crate::headers::{Headers, open_without_header};
 use crate::listing::{OpenedBlock, StoreListing, UnreadableStoreBlock};
 use crate::reads::CountedBlock;
 
@@ -345,7 +345,12 @@ impl Catalog {
         // The thread holds the lock, because it continues if the query is cancelled.
         let deletions = self.other_deletions.current();
         let hidden = deletions.clone();
-        let open = move || (headers.open_block(ulid, source).and_then(|block| hidden.hide(block)), lock);
+        // A header would only be a second copy of a mapped index.
+        let is_mapped = self.bucket.maps_blocks();
+        let open = move || {
+            let opened = if is_mapped { open_without_header(source) } else { headers.open_block(ulid, source) };
+            (opened.and_then(|block| hidden.hide(block)), lock)
+        };
         let opened = self.readers.run(open).await;
         let Ok((opened, _lock)) = opened else {
             warn!(block_ulid = %ulid, "opening a block panicked");

@@ -53,8 +53,7 @@ impl Headers {
                 }
             }
         }
-        let meta = Arc::new(Block::read_meta(&*source)?);
-        Block::open_known(source, meta)
+        open_without_header(source)
     }
 
     /// The blocks that have a header.
@@ -85,6 +84,12 @@ impl Headers {
     fn path(&self, ulid: Ulid) -> PathBuf {
         self.folder.join(ulid.to_string())
     }
+}
+
+/// Blocks the thread.
+pub(crate) fn open_without_header(source: Arc<dyn BlockSource>) -> Result<Block, ReadError> {
+    let meta = Arc::new(Block::read_meta(&*source)?);
+    Block::open_known(source, meta)
 }
 
 impl Failures {

@@ -287,11 +287,11 @@ async fn the_index_has_the_origin_of_blocks() {
     let stranger = SelectRequest { tenant: TenantId::new("other").unwrap(), ..all() };
     assert_eq!(query(&store, &[ours], stranger).await.0, [], "of another tenant");
 
-    // A deleted block is forgotten, and its header removed.
+    // A deleted block is forgotten.
     place.bucket.delete(bucket::DeletionReason::Unlisted.permit(new)).await.unwrap();
     store.refresh().await.unwrap();
     assert_eq!(query(&store, &[new], all()).await.0, []);
-    assert!(!place.folder.path().join("headers").join(new.to_string()).exists());
+    assert_eq!(std::fs::read_dir(place.folder.path().join("headers")).unwrap().count(), 0, "mapped blocks need none");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -211,3 +211,21 @@ async fn while_a_deletion_is_in_force_a_mark_without_a_change_notice_is_found() 
         unlisted = tokio::time::timeout(4 * TIMEOUT, unlisted) => unlisted.expect("the mark is found"),
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn headers_of_deleted_blocks_are_removed_although_the_blocks_are_not_open() {
+    let remote = Remote::new();
+    let headers = || std::fs::read_dir(remote.place.folder.path().join("headers")).unwrap().count();
+    let blocks = [remote.cut(3).await, remote.cut(3).await, remote.cut(3).await];
+    let (store, _) = remote.place.store_of(remote.bucket.clone(), Limits { open_max: 1, ..Limits::default() });
+    store.refresh().await.unwrap();
+    for block in blocks {
+        assert_eq!(query(&store, &[block], all()).await.0, [block]);
+    }
+    remote.bucket.delete(bucket::DeletionReason::Unlisted.permit(blocks[0])).await.unwrap();
+    store.refresh().await.unwrap();
+    assert_eq!(headers(), 2);
+    remote.bucket.delete(bucket::DeletionReason::Unlisted.permit(blocks[1])).await.unwrap();
+    remote.store().0.refresh().await.unwrap();
+    assert_eq!(headers(), 1, "after a restart");
+}

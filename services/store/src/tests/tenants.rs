@@ -53,21 +53,3 @@ async fn a_block_has_expired_only_by_the_retention_of_its_tenant() {
         assert_eq!((reply.blocks, reply.hole), expected, "{name}");
     }
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn headers_of_deleted_blocks_are_removed_although_the_blocks_are_not_open() {
-    let place = TestBucket::new();
-    let headers = || std::fs::read_dir(place.folder.path().join("headers")).unwrap().count();
-    let blocks = [place.cut(3, own(0)).await, place.cut(3, own(0)).await, place.cut(3, own(0)).await];
-    let (store, _) = place.store(Limits { open_max: 1, ..Limits::default() });
-    store.refresh().await.unwrap();
-    for block in blocks {
-        assert_eq!(query(&store, &[block], all()).await.0, [block]);
-    }
-    place.bucket.delete(bucket::DeletionReason::Unlisted.permit(blocks[0])).await.unwrap();
-    store.refresh().await.unwrap();
-    assert_eq!(headers(), 2);
-    place.bucket.delete(bucket::DeletionReason::Unlisted.permit(blocks[1])).await.unwrap();
-    place.store(Limits::default()).0.refresh().await.unwrap();
-    assert_eq!(headers(), 1, "after a restart");
-}
