@@ -26,7 +26,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::parse::BatchCursor;
 use crate::{BATCH_BYTES_MAX, Batch, ParseError, SectionColumn};
-use streams::{StreamReader, StreamWriter};
+use streams::StreamReader;
 
 const VERSION: u8 = 3;
 const ID_BYTES: usize = 16;
@@ -146,21 +146,20 @@ impl Batch {
     }
 
     fn to_compact(&self, key_bytes: usize, full: &FullIds, keys: &[u8]) -> Option<Vec<u8>> {
-        let mut streams = StreamWriter::default();
         let front = self.compact_front.get_or_init(|| {
             let mut front = vec![VERSION];
             put_uvarint(&mut front, self.bytes().len() as u64);
             front.extend_from_slice(&xxh3_128(self.bytes()).to_le_bytes());
-            body::put(self, &mut streams, &mut front).map(|()| front.into())
+            body::put(self, &mut front).map(|()| front.into())
         });
         let front = front.as_ref()?;
         let mut out = Vec::with_capacity(front.len() + full.gaps.len() + full.ids.len() + keys.len() + 32);
         out.extend_from_slice(front);
         out.push(u8::try_from(key_bytes).expect("at most the length of an id"));
-        streams.compress(&full.gaps, &mut out);
+        streams::compress(&full.gaps, &mut out);
         streams::copy(&full.ids, &mut out);
         if key_bytes == NUMBERS {
-            streams.compress(keys, &mut out);
+            streams::compress(keys, &mut out);
         } else {
             streams::copy(keys, &mut out);
         }
@@ -242,8 +241,8 @@ impl<'a> CompactBatch<'a> {
         let plain_len = take_len(&mut c).filter(|len| *len <= BATCH_BYTES_MAX)?;
         let checksum = u128::from_le_bytes(c.array()?);
         // A timestamp can take a few bytes more than in the plain form.
-        let mut streams = StreamReader::new(2 * plain_len);
-        let body::Expanded { tenant, mut plain, id_columns } = body::take(&mut c, &mut streams, plain_len)?;
+        let streams = StreamReader::new(2 * plain_len);
+        let body::Expanded { tenant, mut plain, id_columns } = body::take(&mut c, &streams, plain_len)?;
         let front = &bytes[..bytes.len() - c.0.len()];
         let key_bytes = Some(usize::from(c.u8()?)).filter(|bytes| *bytes <= ID_BYTES)?;
         let streams = [streams.take(&mut c)?, streams.take(&mut c)?, streams.take(&mut c)?];

@@ -8,10 +8,11 @@
 //! footer = u64 size of the content · "NXZP" · u8 version · CRC of table and footer
 //! ```
 
+use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
 
-use zstd::bulk::Compressor;
+use zstd::bulk::{Compressor, Decompressor};
 
 use crate::cursor::{Cursor, put_crc};
 use crate::{BlockCorruption, CRC_BYTES};
@@ -79,7 +80,9 @@ impl PieceTable {
     /// Decompresses the frame of a piece. zstd's output is limited to the size of the piece.
     pub(crate) fn decompress(&self, piece: u64, frame: &[u8]) -> Result<Vec<u8>, BlockCorruption> {
         let expected = (self.content_bytes - piece * PIECE_BYTES).min(PIECE_BYTES) as usize;
-        zstd::bulk::decompress(frame, expected)
+        thread_local!(static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default());
+        DECOMPRESSOR
+            .with_borrow_mut(|zstd| zstd.decompress(frame, expected))
             .ok()
             .filter(|content| content.len() == expected)
             .ok_or(BlockCorruption::Piece)

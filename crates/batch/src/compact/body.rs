@@ -16,7 +16,7 @@ use std::ops::Range;
 use model::varint::{put_uvarint, put_varint, take_uvarint, take_varint, uvarint_len};
 use model::{PartitionId, TenantId};
 
-use super::streams::{self, StreamReader, StreamWriter};
+use super::streams::{self, StreamReader};
 use super::values::RecentValues;
 use super::{ID_BYTES, take_len};
 use crate::floats::{FloatColumn, Timestamps, put_timestamp_repeats};
@@ -29,7 +29,7 @@ const EARLIER_TIME: u64 = 2;
 
 /// Appends the body. Returns `None` if the batch has a varint with needless bytes, which expanding would not restore.
 /// No writer of ours makes one.
-pub(super) fn put(batch: &Batch, streams: &mut StreamWriter, out: &mut Vec<u8>) -> Option<()> {
+pub(super) fn put(batch: &Batch, out: &mut Vec<u8>) -> Option<()> {
     let header = Header::take(&mut BatchCursor(batch.bytes()))?;
     let mut encoder = Encoder { layout: header.bytes.to_vec(), newest_time: header.base, ..Encoder::default() };
     encoder.tags.reserve(batch.sample_count());
@@ -54,7 +54,7 @@ pub(super) fn put(batch: &Batch, streams: &mut StreamWriter, out: &mut Vec<u8>) 
         }
     }
     for stream in [&encoder.layout, &others, &encoder.times, &encoder.tags] {
-        streams.compress(stream, out);
+        streams::compress(stream, out);
     }
     streams::copy(&encoder.value_bytes, out);
     (expanded_len == batch.bytes().len()).then_some(())
@@ -69,7 +69,7 @@ pub(super) struct Expanded {
 }
 
 /// Returns `None` if the body is malformed, or does not expand to `plain_len` bytes.
-pub(super) fn take(c: &mut BatchCursor<'_>, streams: &mut StreamReader, plain_len: usize) -> Option<Expanded> {
+pub(super) fn take(c: &mut BatchCursor<'_>, streams: &StreamReader, plain_len: usize) -> Option<Expanded> {
     let streams = [streams.take(c)?, streams.take(c)?, streams.take(c)?, streams.take(c)?, streams.take(c)?];
     let [mut layout, mut others, times, tags, value_bytes] = streams.each_ref().map(|stream| BatchCursor(stream));
     let header = Header::take(&mut layout)?;

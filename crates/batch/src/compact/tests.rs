@@ -152,7 +152,7 @@ proptest! {
         fuzz_batch(&joined);
         fuzz_batch(parts[0].bytes());
         let joined = Batch::parse(joined.into()).unwrap();
-        prop_assert!(body::put(&joined, &mut StreamWriter::default(), &mut Vec::new()).is_some());
+        prop_assert!(body::put(&joined, &mut Vec::new()).is_some());
         let message = message(&joined, ShortIdBytes::MIN);
         prop_assert_eq!(receive(&message, (0..30).map(id).collect()), Ok(joined.bytes().clone()));
     }
