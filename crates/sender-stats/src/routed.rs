@@ -10,6 +10,10 @@ use std::time::Duration;
 use proto::v1::RoutedRequest;
 use tokio::time::Instant;
 
+/// A tenant may send the samples of this many minutes at once. That is the longest scrape interval that leaves no gaps.
+const BURST_MINUTES: u64 = 5;
+/// A burst counts for the minutes this close to it.
+const BURST_REACH_MINUTES: i64 = 60;
 /// A node reports a request for this long. The others fetch its report three times in that time.
 const REPORTED_FOR: Duration = Duration::from_secs(6);
 /// Maximum number of requests in a tenant's report. Protects the size of the reply; the oldest are left out.
@@ -34,10 +38,27 @@ struct MinuteCount {
 }
 
 impl RoutedCounts {
-    /// The samples of a minute, without those of the request with this fingerprint.
-    pub(crate) fn samples_excluding(&self, minute: i64, fingerprint: u32) -> u64 {
-        let Some(count) = self.minutes.get(&minute) else { return 0 };
-        count.samples - u64::from(count.samples_by_fingerprint.get(&fingerprint).copied().unwrap_or(0))
+    /// Whether a request may add its samples to a minute. The minute holds `per_minute` samples, and the part of a burst
+    /// that the minutes around it have not used. A request that was stored before always passes.
+    pub(crate) fn admits(&self, minute: i64, fingerprint: u32, per_minute: u64) -> bool {
+        let Some(count) = self.minutes.get(&minute) else { return per_minute > 0 };
+        if count.samples < per_minute || count.samples_by_fingerprint.contains_key(&fingerprint) {
+            return true;
+        }
+        let burst = per_minute.saturating_mul(BURST_MINUTES - 1);
+        let used = self.excess_beside(minute, -1, per_minute) + self.excess_beside(minute, 1, per_minute);
+        count.samples - per_minute < burst.saturating_sub(used)
+    }
+
+    /// The most by which a run of minutes that begins next to `minute`, in this direction, exceeds the rate.
+    fn excess_beside(&self, minute: i64, direction: i64, per_minute: u64) -> u64 {
+        let mut samples = 0;
+        let mut excess = 0;
+        for distance in 1..=BURST_REACH_MINUTES {
+            samples += self.minutes.get(&(minute + direction * distance)).map_or(0, |count| count.samples);
+            excess = excess.max(samples.saturating_sub(per_minute.saturating_mul(distance.unsigned_abs())));
+        }
+        excess
     }
 
     /// Adds a request that this node has stored.
@@ -77,6 +98,29 @@ impl RoutedCounts {
 mod tests {
     use super::*;
 
+    /// The requests of 10 samples that pass a limit of 60 a minute, if each of these minutes is offered so many.
+    fn passed(minutes: impl Iterator<Item = i64>, requests: u32) -> u32 {
+        let mut counts = RoutedCounts::default();
+        let mut passed = 0;
+        for minute in minutes {
+            for fingerprint in 0..requests {
+                if counts.admits(minute, fingerprint, 60) {
+                    counts.add(RoutedRequest { minute, fingerprint, samples: 10 }, Instant::now());
+                    passed += 1;
+                }
+            }
+        }
+        passed
+    }
+
+    #[test]
+    fn any_scrape_interval_passes_at_the_rate_and_a_flood_gets_one_burst() {
+        for interval in 1..=5 {
+            assert_eq!(passed((0..300).step_by(interval), 6 * interval as u32), 1800, "{interval}");
+        }
+        assert_eq!([passed(0..50, 100), passed((0..50).rev(), 100)], [6 * (50 + 4); 2]);
+    }
+
     #[test]
     fn only_idle_minutes_beyond_the_limit_of_fingerprints_are_forgotten() {
         let mut counts = RoutedCounts::default();
@@ -87,9 +131,9 @@ mod tests {
             }
         }
         assert_eq!([now, now + REPORTED_FOR].map(|at| counts.report(at).len()), [REPORTED_MAX, 0]);
-        for (idle, expected) in [(Duration::ZERO, [16_000; 3]), (100 * ACTIVE_FOR, [0, 16_000, 16_000])] {
+        for (idle, expected) in [(Duration::ZERO, [false; 3]), (100 * ACTIVE_FOR, [true, false, false])] {
             counts.expire(now + idle);
-            assert_eq!([0, 1, 2].map(|minute| counts.samples_excluding(minute, 0)), expected);
+            assert_eq!([0, 1, 2].map(|minute| counts.admits(minute, 0, 1)), expected);
         }
     }
 }

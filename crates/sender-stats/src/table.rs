@@ -115,10 +115,10 @@ impl WriteTable {
         }
     }
 
-    /// The routed samples with a timestamp in this minute that all nodes have stored, as far as this one knows. Leaves
-    /// out those of the request with this fingerprint.
-    pub fn routed_samples(&self, tenant: &TenantId, minute: i64, fingerprint: u32) -> u64 {
-        self.0.lock().tenants.get(tenant).map_or(0, |tenant| tenant.routed.samples_excluding(minute, fingerprint))
+    /// Whether a request may store its routed samples of a minute, by what this node knows of all nodes.
+    pub fn admits_routed(&self, tenant: &TenantId, minute: i64, fingerprint: u32, per_minute: u64) -> bool {
+        let table = self.0.lock();
+        table.tenants.get(tenant).map_or(per_minute > 0, |tenant| tenant.routed.admits(minute, fingerprint, per_minute))
     }
 
     /// Adds the routed samples of a request, after [`WriteTable::record_stored`].

@@ -86,6 +86,8 @@ struct Inner {
     catalog: Catalog,
     limits: Limits,
     requests: Arc<Semaphore>,
+    /// Most label lookups need no request, so they must not queue behind reads of chunks from a slow bucket.
+    label_readers: BlockReaders,
     /// The lock is never held across I/O.
     manifests: Mutex<ManifestCache>,
 }
@@ -106,9 +108,10 @@ impl BlockStore {
         }
         let requests = Arc::new(Semaphore::new(limits.requests_max));
         let readers = Arc::new(BlockReaders::new(THREADS_MAX));
+        let label_readers = BlockReaders::new(THREADS_MAX);
         let manifests = Mutex::default();
         let catalog = Catalog::new(bucket, folder, cluster, limits.open_max, readers.clone(), metrics);
-        Ok(BlockStore(Arc::new(Inner { catalog, limits, requests, manifests }), readers))
+        Ok(BlockStore(Arc::new(Inner { catalog, limits, requests, label_readers, manifests }), readers))
     }
 
     /// The same store, which counts in `bytes` what it reads for series.
@@ -231,7 +234,7 @@ impl Store for BlockStore {
             let LabelRequest { name, query } = request;
             let limit = query.limit.unwrap_or(usize::MAX);
             let blocks = opened.serving.iter().map(|serving| serving.block.clone()).collect();
-            let read = read_labels(&this.1, blocks, name, query).await;
+            let read = read_labels(&this.0.label_readers, blocks, name, query).await;
             let read = read.map_err(|_| RpcError("reading the labels of a block panicked".to_owned()))?;
             for (block, e) in read.failed {
                 opened.serving.retain(|serving| !Arc::ptr_eq(&serving.block, &block));
@@ -276,5 +279,17 @@ impl Store for BlockStore {
         let found = self.0.catalog.index(&tenant, range);
         let unlisted = || RpcError("the bucket could not be listed yet".to_owned());
         futures::future::ready(found.ok_or_else(unlisted)).boxed()
+    }
+}
+
+#[cfg(test)]
+impl BlockStore {
+    /// Occupies all threads that read series, until `gate` can be locked for reading.
+    pub(crate) fn occupy_readers(
+        &self,
+        gate: &Arc<tokio::sync::RwLock<()>>,
+    ) -> Vec<tokio::sync::oneshot::Receiver<()>> {
+        let wait = |gate: Arc<tokio::sync::RwLock<()>>| self.1.run(move || drop(gate.blocking_read()));
+        std::iter::repeat_n(gate.clone(), THREADS_MAX).map(wait).collect()
     }
 }

@@ -1,7 +1,8 @@
 //! `max_samples_per_second` for routed samples.
 //!
 //! The excess is rejected for good, because a retry would stall all tenants of the sender. So the limit counts samples
-//! by the minute of their timestamp: a backlog that arrives at once is no faster than it was scraped.
+//! by the minute of their timestamp: a backlog that arrives at once is no faster than it was scraped. A request's samples of
+//! a minute pass together, and only the stored ones count. So samples that `max_series` rejects displace no others.
 
 use std::collections::BTreeMap;
 
@@ -28,8 +29,8 @@ pub(crate) struct RateAllowance<'a> {
 
 struct MinuteAllowance {
     /// Fixed by the first walk, so that each walk passes the same samples.
-    available: u64,
-    left_in_walk: u64,
+    is_admitted: bool,
+    passed_in_walk: u64,
     /// The most that a walk has passed. A walk for definitions skips series.
     passed: u64,
 }
@@ -82,8 +83,7 @@ impl<S: SampleSource> SampleSource for RateLimited<'_, S> {
         let mut minutes = allowance.minutes.lock();
         self.source.walk(&mut Limiter { appender, allowance, minutes: &mut minutes, rejected: None })?;
         for minute in minutes.values_mut() {
-            minute.passed = minute.passed.max(minute.available - minute.left_in_walk);
-            minute.left_in_walk = minute.available;
+            minute.passed = minute.passed.max(std::mem::take(&mut minute.passed_in_walk));
         }
         Ok(())
     }
@@ -111,12 +111,12 @@ impl<A: Appender> Limiter<'_, A> {
             return true;
         }
         let minute = self.minutes.entry(at.div_euclid(MINUTE.0)).or_insert_with_key(|minute| {
-            let used = table.routed_samples(tenant, *minute, *fingerprint);
-            let available = samples_per_second_max.saturating_mul(60).saturating_sub(used);
-            MinuteAllowance { available, left_in_walk: available, passed: 0 }
+            let per_minute = samples_per_second_max.saturating_mul(60);
+            let is_admitted = table.admits_routed(tenant, *minute, *fingerprint, per_minute);
+            MinuteAllowance { is_admitted, passed_in_walk: 0, passed: 0 }
         });
-        if minute.left_in_walk > 0 {
-            minute.left_in_walk -= 1;
+        if minute.is_admitted {
+            minute.passed_in_walk += 1;
             return true;
         }
         self.rejected = Some(id);

@@ -55,8 +55,10 @@ fn rejections(distributor: &Distributor, tenant: &str) -> Vec<String> {
 async fn the_excess_of_one_tenant_is_rejected_for_good_and_recorded_only_there() {
     let distributor = distributor();
     let at = clock::now();
-    let first = [lines("debug", "shop", 100, at), lines("noise", "shop", 65, at), lines("debug", "search", 5, at)];
-    let (status, text) = push(&distributor, &first).await;
+    for (metric, count) in [("debug", 400), ("noise", 299), ("last", 2)] {
+        assert_eq!(push(&distributor, &[lines(metric, "shop", count, at)]).await.0, 204, "{metric}");
+    }
+    let (status, text) = push(&distributor, &[lines("m", "shop", 5, at), lines("debug", "search", 65, at)]).await;
     let why = "5 samples rejected: tenant \"a\" is above its max_samples_per_second of 1 (65 samples of the request are stored)\n";
     assert_eq!((status, text.as_str()), (400, why));
     let problems = distributor.tenancy.writes.problems(&distributor.tenancy.tenants.current());
@@ -67,7 +69,8 @@ async fn the_excess_of_one_tenant_is_rejected_for_good_and_recorded_only_there()
         ["max_samples_per_second", "", ""]
     );
 
-    let (status, text) = push(&distributor, &[lines("m", "other", 61, at), lines("m", "shop", 1, at)]).await;
+    assert_eq!(push(&distributor, &[lines("m", "other", 300, at)]).await.0, 204);
+    let (status, text) = push(&distributor, &[lines("more", "other", 1, at), lines("more", "search", 60, at)]).await;
     assert!(status == 400 && text.contains("tenant \"p\"") && text.contains("(60 samples of"), "{text}");
     assert_eq!(push(&distributor, &[lines("m", "search", 15, at)]).await.0, 204, "the token's tenant stalls nobody");
 }
@@ -84,20 +87,22 @@ async fn a_backlog_within_the_limit_is_stored_however_fast_and_often_it_is_sent(
         );
         assert_eq!(push(&distributor, &[backlog]).await, (204, String::new()));
     }
-    assert_eq!(push(&distributor, &[lines("more", "shop", 1, now - DurationMs::mins(9))]).await.0, 400);
+    for (metric, count, status) in [("burst", 239, 204), ("last", 1, 204), ("more", 1, 400)] {
+        assert_eq!(push(&distributor, &[lines(metric, "shop", count, now - DurationMs::mins(9))]).await.0, status);
+    }
     let report = distributor.tenancy.writes.report();
     assert!(report[&TenantId::new("p").unwrap()].unavailable_age.is_some(), "rulers learn that the sender is held up");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tenant_gets_exactly_its_rate_however_its_requests_are_spread() {
+async fn a_tenant_gets_its_burst_once_however_its_requests_are_spread() {
     let team = TenantId::new("a").unwrap();
     let at = clock::now();
-    for spread in [[60, 0, 0], [20, 20, 20], [1, 9, 50]] {
+    for spread in [[300, 0, 0], [100, 100, 100], [1, 49, 250]] {
         let nodes = [(); 3].map(|()| distributor());
-        for (node, count) in nodes.iter().zip(spread) {
-            let earlier = lines("m", "shop", 1, at - DurationMs::mins(1));
-            assert_eq!(push(node, &[earlier, lines("m", "shop", count, at)]).await, (204, String::new()));
+        for ((node, count), metric) in nodes.iter().zip(spread).zip(["x", "y", "z"]) {
+            let earlier = lines(metric, "shop", 1, at - DurationMs::mins(1));
+            assert_eq!(push(node, &[earlier, lines(metric, "shop", count, at)]).await, (204, String::new()));
         }
         let reports = [&nodes[0], &nodes[1]].map(|node| node.tenancy.writes.report());
         nodes[2].tenancy.writes.add_routed_elsewhere(&team, reports.iter());
@@ -116,7 +121,7 @@ async fn a_request_that_is_stored_and_sent_again_counts_once_on_every_node() {
         nodes.iter().for_each(|node| node.tenancy.writes.add_routed_elsewhere(&team, reports.iter()));
     };
     for metric in ["first", "second", "third"] {
-        let request = [lines(metric, "shop", 20, at)];
+        let request = [lines(metric, "shop", 100, at)];
         for (node, has_reports) in [(0, false), (0, false), (1, false), (2, true), (0, true)] {
             if has_reports {
                 exchange();

@@ -77,3 +77,17 @@ async fn small_reads_through_a_page_cache_are_repeated_on_one_other_thread() {
     let threads = threads.lock();
     assert!(threads.len() == 1 && !threads.contains(&std::thread::current().id()), "{threads:?}");
 }
+
+#[tokio::test]
+async fn label_lookups_do_not_queue_behind_reads_of_series() {
+    let place = TestBucket::new();
+    let block = place.cut(5, own(0)).await;
+    let (store, _) = place.store(Limits::default());
+    query(&store, &[block], all()).await.1.unwrap();
+    let gate = Arc::new(tokio::sync::RwLock::new(()));
+    let _closed = gate.write().await;
+    let _reads = store.occupy_readers(&gate);
+    let query = LabelQuery { tenant: TenantId::anonymous(), range: all().range, matcher_sets: Vec::new(), limit: None };
+    let names = store.labels(vec![block.0], LabelRequest { name: None, query });
+    assert_eq!(tokio::time::timeout(TIMEOUT, names).await.unwrap().unwrap().values, ["__name__", "n", "parity"]);
+}
