@@ -404,27 +404,6 @@ async fn blocks_that_expired_or_were_emptied_are_not_missing_and_lost_ones_are()
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_next_query_waits_for_the_index_header_of_one_that_gave_up() {
-    let place = TestBucket::new();
-    let ulid = place.cut(8000, own(0)).await;
-    let (store, _) = place.store(Limits::default());
-    // The header is larger than a pipe holds, so its writer stalls as it would on a slow bucket.
-    let unfinished = place.folder.path().join(format!("headers/{ulid}.unfinished"));
-    assert!(std::process::Command::new("mkfifo").arg(&unfinished).status().unwrap().success());
-    let one = || store.select(vec![ulid.0], request(vec![Matcher::equal("n", "00001")]));
-    let first = tokio::spawn(one());
-    let pipe = std::fs::File::open(&unfinished).unwrap();
-    std::fs::remove_file(&unfinished).unwrap();
-    first.abort();
-    assert!(first.await.is_err());
-    let mut second = one();
-    let early = tokio::time::timeout(std::time::Duration::from_millis(500), &mut second).await;
-    drop(pipe);
-    assert!(early.is_err(), "two threads write the same file");
-    assert_eq!(second.await.unwrap().served, [ulid.0]);
-}
-
 #[test]
 fn more_blocks_than_threads_are_merged() {
     let runtime = tokio::runtime::Builder::new_multi_thread()

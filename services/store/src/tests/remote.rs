@@ -229,3 +229,24 @@ async fn headers_of_deleted_blocks_are_removed_although_the_blocks_are_not_open(
     remote.store().0.refresh().await.unwrap();
     assert_eq!(headers(), 1, "after a restart");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_query_waits_for_the_index_header_of_one_that_gave_up() {
+    let remote = Remote::new();
+    let ulid = remote.cut(8000).await;
+    let (store, _) = remote.store();
+    // The header is larger than a pipe holds, so its writer stalls as it would on a slow bucket.
+    let unfinished = remote.place.folder.path().join(format!("headers/{ulid}.unfinished"));
+    assert!(std::process::Command::new("mkfifo").arg(&unfinished).status().unwrap().success());
+    let one = || store.select(vec![ulid.0], request(vec![Matcher::equal("n", "00001")]));
+    let first = tokio::spawn(one());
+    let pipe = std::fs::File::open(&unfinished).unwrap();
+    std::fs::remove_file(&unfinished).unwrap();
+    first.abort();
+    assert!(first.await.is_err());
+    let mut second = one();
+    let early = tokio::time::timeout(std::time::Duration::from_millis(500), &mut second).await;
+    drop(pipe);
+    assert!(early.is_err(), "two threads write the same file");
+    assert_eq!(second.await.unwrap().served, [ulid.0]);
+}
