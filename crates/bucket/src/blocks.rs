@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use block::{Block, BlockMeta, ReadCache, ReadError};
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
 use model::{Clock, TenantId, TimeRange, TimestampMs};
 use parking_lot::{Mutex, RwLock};
@@ -450,7 +450,8 @@ impl Blocks {
             // In parts, so that a query keeps few blocks open.
             for metas in wanted.chunks(THREADS_MAX) {
                 let mut blocks = Vec::new();
-                for opened in futures::future::join_all(metas.iter().map(|meta| this.open_if_closed(meta))).await {
+                let mut opening: FuturesUnordered<_> = metas.iter().map(|meta| this.open_if_closed(meta)).collect();
+                while let Some(opened) = opening.next().await {
                     match opened {
                         Ok(block) => blocks.extend(block),
                         Err(warning) => missing.add(warning),
