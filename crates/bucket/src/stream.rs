@@ -23,6 +23,9 @@ pub type OnFailure = Arc<dyn Fn(ReadError) -> SelectError + Send + Sync>;
 /// The result of one read: a batch, and the position to continue from.
 type Step = Result<Option<(SeriesBatch, MatchedSeries)>, SelectError>;
 
+/// The first read of a block, and whether it has succeeded without a request to the bucket.
+type FirstStep = (Step, bool);
+
 /// A stream holds about this many batches: one that is evaluated, one that is merged, and one that is read ahead, with
 /// its responses and their pages.
 const BATCHES_PER_STREAM: usize = 5;
@@ -33,7 +36,7 @@ const BATCH_BYTES_MIN: usize = 64 << 10;
 /// than repeating it.
 const SMALL_READ_SERIES_MAX: usize = 128;
 const SMALL_READ_BYTES_MAX: usize = 256 << 10;
-/// Maximum number of small reads in one job. If the page cache has evicted their bytes, they wait for the bucket in turn.
+/// Maximum number of small reads in one job.
 const READS_PER_JOB_MAX: usize = 16;
 /// Maximum number of small reads that a selection does on the calling thread, which also serves sockets.
 const INLINE_READS_MAX: usize = 32;
@@ -84,6 +87,31 @@ impl BlockReaders {
         }
     }
 
+    /// Runs `reads` in one job, until one fails or needs the bucket because its pages were evicted. Then each of the
+    /// others gets its own job, so that their waits overlap.
+    fn run_together<R: FnOnce() -> FirstStep + Send + 'static>(
+        self: &Arc<BlockReaders>,
+        reads: Vec<(R, oneshot::Sender<Step>)>,
+    ) {
+        let readers = self.clone();
+        self.threads.spawn(self.counted(move || {
+            let mut reads = reads.into_iter().filter(|(_, to)| !to.is_closed());
+            let mut steps = Vec::new();
+            for (read, to) in reads.by_ref() {
+                let (step, was_local) = read();
+                steps.push((step, to));
+                if !was_local {
+                    break;
+                }
+            }
+            reads.for_each(|read| readers.run_together(vec![read]));
+            // Sent together, so that they wake the merge once.
+            for (step, to) in steps {
+                drop(to.send(step));
+            }
+        }));
+    }
+
     /// Counts a stream that is about to start, for as long as the returned value lives.
     pub(crate) fn expect_stream(&self) -> Arc<()> {
         self.streams.clone()
@@ -108,7 +136,7 @@ struct BlockRead {
 
 impl BlockRead {
     /// Returns the work of reading the first batch. `known` is the result of [`known_small`].
-    fn first_step(&self, request: SelectRequest, known: Option<MatchedSeries>) -> impl FnOnce() -> Step + use<> {
+    fn first_step(&self, request: SelectRequest, known: Option<MatchedSeries>) -> impl FnOnce() -> FirstStep + use<> {
         let block = self.block.clone();
         let readers = self.readers.clone();
         let failed = self.failed.clone();
@@ -117,7 +145,10 @@ impl BlockRead {
                 let matched = known.map_or_else(|| block.find_matching(&request), Ok)?;
                 next_step(&block, &readers, matched)
             });
-            let step = step.map_err(|e| failed(e))?;
+            let step = match step {
+                Ok(step) => step,
+                Err(e) => return (Err(failed(e)), false),
+            };
             let needs_no_request = block.is_mapped() || block.has_page_cache() && fetched_bytes == 0;
             let is_small = |(batch, matched): &(SeriesBatch, MatchedSeries)| {
                 let bytes: usize = batch.iter().flat_map(|series| &series.chunks).map(Chunk::effort_bytes).sum();
@@ -126,7 +157,7 @@ impl BlockRead {
             if needs_no_request && step.as_ref().is_none_or(is_small) {
                 readers.recent.note(block.meta().ulid.0, &request, Instant::now());
             }
-            Ok(step)
+            (Ok(step), needs_no_request)
         }
     }
 
@@ -193,26 +224,18 @@ pub fn stream_blocks(
             let (sender, receiver) = oneshot::channel();
             if reading.block.is_mapped() && inline_reads < INLINE_READS_MAX {
                 inline_reads += 1;
-                drop(sender.send(readers.counted(read)()));
+                drop(sender.send(readers.counted(read)().0));
             } else {
                 cached_reads.push((read, sender));
             }
             receiver
         } else {
-            readers.run(read)
+            readers.run(|| read().0)
         };
         streams.push(batches(reading, first));
     }
     while !cached_reads.is_empty() {
-        let job_reads = cached_reads.split_off(cached_reads.len().saturating_sub(READS_PER_JOB_MAX));
-        readers.threads.spawn(readers.counted(move || {
-            let steps =
-                Vec::from_iter(job_reads.into_iter().filter(|(_, to)| !to.is_closed()).map(|(read, to)| (read(), to)));
-            // Sent together, so that they wake the merge once.
-            for (step, to) in steps {
-                drop(to.send(step));
-            }
-        }));
+        readers.run_together(cached_reads.split_off(cached_reads.len().saturating_sub(READS_PER_JOB_MAX)));
     }
     streams
 }

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::ThreadId;
 
 use block::{BlockFile, BlockSource, RangeRead, UnmappedBlock};
@@ -13,9 +14,10 @@ use parking_lot::Mutex;
 use super::*;
 
 type Threads = Arc<Mutex<HashSet<ThreadId>>>;
+type BeforeRead = Arc<dyn Fn() -> io::Result<()> + Send + Sync>;
 
-/// A block or file that claims to have a page cache, and records the threads that read it.
-struct Watched<T>(T, Threads);
+/// A block or file that claims to have a page cache.
+struct Watched<T>(T, BeforeRead);
 
 impl BlockSource for Watched<UnmappedBlock> {
     fn open(&self, file: BlockFile) -> io::Result<Arc<dyn RangeRead>> {
@@ -33,11 +35,27 @@ impl RangeRead for Watched<Arc<dyn RangeRead>> {
     }
 
     fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
-        self.1.lock().insert(std::thread::current().id());
-        // Lets other threads take the jobs of the other blocks.
-        std::thread::yield_now();
+        (self.1)()?;
         self.0.read(offset, len)
     }
+}
+
+/// Writes six blocks, and opens each with the result of `before_read` for its number.
+async fn watched_blocks(
+    place: &TestBucket,
+    before_read: impl Fn(i64) -> BeforeRead,
+) -> (Vec<Ulid>, Vec<(Arc<Block>, OnFailure)>) {
+    let cache = Arc::<block::ReadCache>::default();
+    let failed: OnFailure = Arc::new(|e| e.into_select_error(""));
+    let mut ulids = Vec::new();
+    let mut blocks = Vec::new();
+    for number in 0..6 {
+        let ulid = place.cut(5, own(number * HOURS_2)).await;
+        let block = Block::open(Arc::new(Watched(UnmappedBlock(place.path(ulid, "")), before_read(number)))).unwrap();
+        blocks.push((Arc::new(block.with_cache(cache.clone())), failed.clone()));
+        ulids.push(ulid);
+    }
+    (ulids, blocks)
 }
 
 #[tokio::test]
@@ -57,16 +75,16 @@ async fn a_small_read_of_mapped_blocks_is_repeated_on_the_calling_thread() {
 async fn small_reads_through_a_page_cache_are_repeated_on_one_other_thread() {
     let place = TestBucket::new();
     let threads = Threads::default();
-    let cache = Arc::<block::ReadCache>::default();
-    let failed: OnFailure = Arc::new(|e| e.into_select_error(""));
-    let mut ulids = Vec::new();
-    let mut blocks = Vec::new();
-    for number in 0..6 {
-        let ulid = place.cut(5, own(number * HOURS_2)).await;
-        let block = Block::open(Arc::new(Watched(UnmappedBlock(place.path(ulid, "")), threads.clone()))).unwrap();
-        blocks.push((Arc::new(block.with_cache(cache.clone())), failed.clone()));
-        ulids.push(ulid);
-    }
+    let (ulids, blocks) = watched_blocks(&place, |_| {
+        let threads = threads.clone();
+        Arc::new(move || {
+            threads.lock().insert(std::thread::current().id());
+            // Lets other threads take the jobs of the other blocks.
+            std::thread::yield_now();
+            Ok(())
+        })
+    })
+    .await;
     let expected = directly(&place, &ulids, &all()).await;
     let readers = Arc::new(BlockReaders::new(8));
     for _ in 0..2 {
@@ -76,6 +94,44 @@ async fn small_reads_through_a_page_cache_are_repeated_on_one_other_thread() {
     }
     let threads = threads.lock();
     assert!(threads.len() == 1 && !threads.contains(&std::thread::current().id()), "{threads:?}");
+}
+
+#[tokio::test]
+async fn small_reads_whose_pages_were_evicted_do_not_wait_for_the_bucket_in_turn() {
+    for first_fails in [false, true] {
+        let place = TestBucket::new();
+        let is_evicted = Arc::new(AtomicBool::new(false));
+        let gate = Arc::new(tokio::sync::RwLock::new(()));
+        let (arrived, mut arrivals) = tokio::sync::mpsc::unbounded_channel();
+        let (_, blocks) = watched_blocks(&place, |number| {
+            let (is_evicted, gate, arrived) = (is_evicted.clone(), gate.clone(), arrived.clone());
+            Arc::new(move || {
+                match (is_evicted.load(Ordering::SeqCst), number) {
+                    (false, _) => {}
+                    (true, 0) if first_fails => return Err(io::ErrorKind::TimedOut.into()),
+                    (true, 0) => BytesRead::add_from_bucket(1),
+                    (true, _) => {
+                        arrived.send(number).ok();
+                        drop(gate.blocking_read());
+                    }
+                }
+                Ok(())
+            })
+        })
+        .await;
+        let readers = Arc::new(BlockReaders::new(8));
+        let series = merged(stream_blocks(blocks.clone(), &all(), &readers));
+        collect(StoreSeries { served: Vec::new(), series }).await.unwrap();
+
+        is_evicted.store(true, Ordering::SeqCst);
+        let _closed = gate.write().await;
+        let mut streams = stream_blocks(blocks, &all(), &readers);
+        let first = tokio::time::timeout(TIMEOUT, streams[0].next()).await.expect("it waits for no other block");
+        assert_eq!(first.unwrap().is_err(), first_fails);
+        for _ in 1..streams.len() {
+            tokio::time::timeout(TIMEOUT, arrivals.recv()).await.expect("the other reads overlap");
+        }
+    }
 }
 
 #[tokio::test]
