@@ -223,8 +223,7 @@ impl Block {
             rest = &rest[together..];
         }
         if lists.len() > 1 {
-            out.sort_unstable();
-            out.dedup();
+            sets::sort_and_dedup(&mut out);
         }
         Ok(out)
     }

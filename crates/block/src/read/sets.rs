@@ -1,5 +1,26 @@
 //! Operations on sorted sets of series references.
 
+/// Sorts `refs` and removes duplicates. That takes linear time if a bitmap of them is no larger than they are.
+pub(super) fn sort_and_dedup(refs: &mut Vec<u32>) {
+    let (Some(&min), Some(&max)) = (refs.iter().min(), refs.iter().max()) else { return };
+    let word_count = (max - min) as usize / 64 + 1;
+    if word_count > refs.len() / 2 {
+        refs.sort_unstable();
+        refs.dedup();
+        return;
+    }
+    let mut words = vec![0u64; word_count];
+    for offset in refs.drain(..).map(|r| r - min) {
+        words[offset as usize / 64] |= 1 << (offset % 64);
+    }
+    for (mut word, at) in words.into_iter().zip(0u32..) {
+        while word != 0 {
+            refs.push(min + at * 64 + word.trailing_zeros());
+            word &= word - 1;
+        }
+    }
+}
+
 /// Removes from `a` what is not in `b`.
 pub(super) fn intersect(a: &mut Vec<u32>, b: &[u32]) {
     let mut rest = b;
@@ -51,6 +72,18 @@ mod tests {
     use std::collections::BTreeSet;
 
     proptest! {
+        #[test]
+        fn dense_and_sparse_references_become_a_set(
+            offsets in prop::collection::vec(0u32..500, 0..100),
+            spread in prop_oneof![Just(1u32), Just(7), Just(1 << 23)],
+            is_at_top: bool,
+        ) {
+            let mut refs = Vec::from_iter(offsets.iter().map(|o| if is_at_top { u32::MAX - o * spread } else { o * spread }));
+            let expected = Vec::from_iter(BTreeSet::from_iter(refs.clone()));
+            sort_and_dedup(&mut refs);
+            prop_assert_eq!(refs, expected);
+        }
+
         #[test]
         fn operations_equal_those_of_btree_sets(a in prop::collection::btree_set(0u32..200, 0..60), b in prop::collection::btree_set(0u32..400, 0..200)) {
             let va: Vec<u32> = a.iter().copied().collect();
