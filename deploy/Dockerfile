@@ -7,9 +7,10 @@
 # The first one takes the place of prom/prometheus in a compose file; deploy/image/entrypoint.sh says how.
 #
 # BINARY is a stage or an image that holds /narthex and, for an image that is passed on, /narthex.licenses. BASE is a Debian 12.
-# What BASE has already is not installed again, so that tools/deploy-tests/compose-images.sh can build both where no image can be pulled.
+# What BASE or PYTHON has already is not installed again, so that tools/deploy-tests/compose-images.sh can build both where no image can be pulled.
 ARG BASE=debian:bookworm-slim
-ARG RUST=rust:1.95-bookworm
+ARG RUST=rust:1.100-bookworm
+ARG PYTHON=python:3.15-slim-bookworm
 ARG BINARY=build
 
 FROM ${RUST} AS build
@@ -28,12 +29,12 @@ RUN [ "$BINARY" != build ] || { tools/setup.sh && \
     tools/release/licenses.sh >/narthex.licenses; }
 
 # Applications with the instrumentation of Prometheus and of OpenTelemetry, and a node_exporter.
-FROM ${BASE} AS sample
+FROM ${PYTHON} AS sample
 RUN command -v prometheus-node-exporter curl || { apt-get update && \
-    apt-get install -y --no-install-recommends python3-venv prometheus-node-exporter curl && rm -rf /var/lib/apt/lists/*; }
+    apt-get install -y --no-install-recommends prometheus-node-exporter curl && rm -rf /var/lib/apt/lists/*; }
 RUN [ -x /venv/bin/python ] || { python3 -m venv /venv && /venv/bin/pip install --no-cache-dir \
-    fastapi==0.115.14 uvicorn==0.35.0 prometheus-fastapi-instrumentator==7.1.0 \
-    opentelemetry-sdk==1.38.0 opentelemetry-exporter-otlp-proto-http==1.38.0; }
+    fastapi==0.171.0 uvicorn==0.59.1 prometheus-fastapi-instrumentator==8.1.1 \
+    opentelemetry-sdk==1.46.2 opentelemetry-exporter-otlp-proto-http==1.46.2; }
 ENV PATH=/venv/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 WORKDIR /app
 COPY deploy/sample/app.py deploy/sample/shop.py ./

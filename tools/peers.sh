@@ -25,10 +25,10 @@ source_of() {
     libfaketime) echo deb libfaketime ;;
     haproxy | nginx) echo deb "$1" ;;
     alertmanager | node-exporter | pushgateway | blackbox-exporter) echo deb "prometheus-$1" ;;
-    fastapi) echo pip prometheus-fastapi-instrumentator==7.1.0 fastapi==0.115.14 uvicorn==0.35.0 ;;
-    opentelemetry) echo pip opentelemetry-sdk==1.38.0 opentelemetry-exporter-otlp-proto-http==1.38.0 ;;
-    moto) echo pip 'moto[server]==5.1.9' ;;
-    parquet-readers) echo pip polars==1.35.2 duckdb==1.4.1 pyarrow==22.0.0 ;;
+    fastapi) echo pip prometheus-fastapi-instrumentator==8.1.1 fastapi==0.171.0 uvicorn==0.59.1 ;;
+    opentelemetry) echo pip opentelemetry-sdk==1.46.2 opentelemetry-exporter-otlp-proto-http==1.46.2 ;;
+    moto) echo pip 'moto[server]==5.2.7' ;;
+    parquet-readers) echo pip polars==2.2.0 duckdb==2.0.1 pyarrow==27.0.0 ;;
     helm) echo conda kubernetes-helm=4.2 kubernetes-client=1.34 ;;
     garage) echo conda garage=2.2 ;;
     zookeeper) echo jars libzookeeper-java libslf4j-java libdropwizard-metrics-java libsnappy-java libcommons-io-java ;;

@@ -18,13 +18,13 @@ jobs:
     timeout-minutes: 120
     container:
       # The tests compare with the programs of Debian 12, and one mounts a small file system to fill it.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --cap-add SYS_ADMIN --security-opt apparmor=unconfined --shm-size 1g
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       # tools/peers.sh gets helm with it.
       - uses: mamba-org/setup-micromamba@v3
         with:
@@ -39,8 +39,8 @@ jobs:
             /usr/local/cargo/registry
             ~/.cache/narthex-libraries
             ~/.cache/narthex-target
-          key: build-${{ runner.arch }}-1.95-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
-          restore-keys: build-${{ runner.arch }}-1.95-
+          key: build-${{ runner.arch }}-1.100-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          restore-keys: build-${{ runner.arch }}-1.100-
       - name: Download the releases of Prometheus and Thanos that tests compare with
         shell: bash
         run: |
@@ -57,7 +57,7 @@ jobs:
           done
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
       - name: Install Azurite and the proxies that tests run
         shell: bash
@@ -76,7 +76,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     steps:
       # The last release is built from the history.
@@ -93,7 +93,7 @@ jobs:
   promql-conformance:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
       - run: make setup
@@ -108,7 +108,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     env:
-      RUSTUP_TOOLCHAIN: "1.95"
+      RUSTUP_TOOLCHAIN: "1.100"
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
@@ -118,7 +118,7 @@ jobs:
   portable:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
       - run: make test-portable

@@ -59,8 +59,8 @@ fn decode(bytes: &[u8; RECORD_BYTES]) -> Option<WriteRecord> {
 pub fn parse(bytes: &[u8]) -> Result<WriteAccount> {
     let mut account = WriteAccount::default();
     let count = bytes.len() / RECORD_BYTES;
-    for (index, piece) in bytes.chunks_exact(RECORD_BYTES).enumerate() {
-        let record = decode(piece.first_chunk().expect("chunks of this length"));
+    for (index, piece) in bytes.as_chunks::<RECORD_BYTES>().0.iter().enumerate() {
+        let record = decode(piece);
         let Some(record) = record else {
             ensure!(index + 1 == count, "record {index} of {count} is damaged, and it is not the last");
             break;

@@ -29,7 +29,7 @@ impl Link {
         let left = requests_left.clone();
         let server = serve::Server::start(Arc::new(move |request: &Request| {
             std::thread::sleep(LATENCY);
-            match left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)) {
+            match left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)) {
                 Ok(_) => request.relay(&mut centre.client()).ok(),
                 Err(_) => Some(Reply::text(503, "the link is down")),
             }

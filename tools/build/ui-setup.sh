@@ -10,7 +10,7 @@ missing() {
   if [ -n "${CI:-}" ]; then exit 1; else exit 3; fi
 }
 
-command -v npm >/dev/null || missing "Node.js and npm are missing (https://nodejs.org, version 20 or newer): the page is neither checked nor tested."
+command -v npm >/dev/null || missing "Node.js and npm are missing (https://nodejs.org, version 26 or newer): the page is neither checked nor tested."
 
 # npm leaves a copy of the lock file's content in node_modules; a newer lock file means other modules.
 if [ ! -e node_modules/.package-lock.json ] || [ package-lock.json -nt node_modules/.package-lock.json ]; then

@@ -19,14 +19,12 @@ if ! docker run --rm --pull=never narthex-base haproxy -v >/dev/null 2>&1; then
   echo "building narthex-base out of Debian packages"
   debootstrap --variant=minbase --include=ca-certificates,curl,haproxy,socat,wget,python3,prometheus-node-exporter \
     bookworm "$work/root" >"$work/log" || { tail -n 20 "$work/log"; exit 1; }
-  # The applications as the tests have them: `tools/peers.sh` keeps a venv of each.
-  eval "$(tools/peers.sh --require fastapi opentelemetry)"
   mkdir -p "$work/root/venv/bin"
   ln -s /usr/bin/python3 "$work/root/venv/bin/python"
   printf 'home = /usr/bin\ninclude-system-site-packages = false\nversion = 3.11\n' >"$work/root/venv/pyvenv.cfg"
-  for program in "$NARTHEX_PEER_FASTAPI_PYTHON" "$NARTHEX_PEER_OPENTELEMETRY_PYTHON"; do
-    cp -r "$(dirname "$(dirname "$program")")/lib" "$work/root/venv/"
-  done
+  # The packages of deploy/Dockerfile, built for the Python of this Debian.
+  grep -oE '[a-z-]+==[0-9.]+' deploy/Dockerfile |
+    xargs python3 -m pip install --quiet --python-version 3.11 --only-binary :all: --target "$work/root/venv/lib/python3.11/site-packages"
   rm -rf "$work/root/var/cache/apt/archives" "$work/root/var/lib/apt/lists"
   mkdir -p "$work/root/var/cache/apt/archives/partial" "$work/root/var/lib/apt/lists/partial"
   tar -C "$work/root" -c . | docker import - narthex-base >/dev/null

@@ -84,7 +84,7 @@ cat >"$folder/docker-compose.override.yml" <<'END'
 services:
   certificate:
     build: &build
-      args: {BASE: narthex-base, RUST: narthex-base, BINARY: narthex-binary}
+      args: {BASE: narthex-base, RUST: narthex-base, PYTHON: narthex-base, BINARY: narthex-binary}
   sample: {build: *build}
   s3: {image: narthex-test-s3}
   haproxy: {image: narthex-test-haproxy}

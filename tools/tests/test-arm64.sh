@@ -11,6 +11,7 @@ crates="chunkenc block wal batch head model json exposition promql promql-engine
 for program in aarch64-linux-gnu-g++ qemu-aarch64; do
   command -v $program >/dev/null || { echo "$program is missing; get it with: apt-get install g++-aarch64-linux-gnu qemu-user"; exit 1; }
 done
+[ -d "$(rustc --print target-libdir --target $triple)" ] || { echo "Rust for arm64 is missing; get it with: rustup target add $triple"; exit 1; }
 mkdir -p "$folder/bin" "$folder/lists/partial"
 
 # Unpacks RocksDB and its libraries with package lists of its own, so that the system gets no second architecture.
@@ -25,22 +26,11 @@ printf '#!/bin/sh\nexec aarch64-linux-gnu-gcc -B "%s" "$@"\n' "$libraries" >"$fo
 chmod +x "$folder/bin/cc"
 PATH=$folder/bin:$PATH tools/build/rocksdb.sh "$folder/static-libraries"
 
-# conda-forge has the standard library for arm64 only up to Rust 1.94, in which some features of 1.95 must be switched on.
-toolchain=()
-if [ ! -d "$(rustc --print target-libdir --target $triple)" ]; then
-  command -v micromamba >/dev/null || { echo "Rust for arm64 is missing; get it with: rustup target add $triple"; exit 1; }
-  [ -x "$folder/rust/bin/cargo" ] ||
-    micromamba create --quiet --yes --prefix "$folder/rust" --channel conda-forge --no-deps rust=1.94 \
-      rust-std-x86_64-unknown-linux-gnu=1.94 rust-std-$triple=1.94 >/dev/null
-  features=cfg_select,ptr_as_ref_unchecked,if_let_guard,cold_path,atomic_try_update
-  toolchain=("PATH=$folder/rust/bin:$PATH" RUSTC_BOOTSTRAP=1 "RUSTFLAGS=-Zcrate-attr=feature($features)")
-fi
-
 emulator="qemu-aarch64 -cpu cortex-a72 -L /usr/aarch64-linux-gnu"
 cross() {
-  env "${toolchain[@]}" CARGO_TARGET_DIR="$folder/target" ROCKSDB_LIB_DIR="$folder/static-libraries" \
+  CARGO_TARGET_DIR="$folder/target" ROCKSDB_LIB_DIR="$folder/static-libraries" \
     CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER="$emulator" \
-    cargo "$@" --locked --ignore-rust-version --target $triple
+    cargo "$@" --locked --target $triple
 }
 
 cross build -p narthex

@@ -120,14 +120,14 @@ impl<'a> FloatColumn<'a> {
     pub fn for_each_run(&self, mut f: impl FnMut(SeriesId, &mut dyn Iterator<Item = (i64, f64)>)) {
         let mut counts = self.run_counts;
         let mut timestamps = Timestamps::new(self.timestamps, self.base);
-        let mut values = self.values.chunks_exact(8);
+        let mut values = self.values.as_chunks().0.iter();
         for id in self.ids() {
             let mut left = if counts.is_empty() { 1 } else { take_uvarint(&mut counts).expect("checked") };
             let mut samples = std::iter::from_fn(|| {
                 left = left.checked_sub(1)?;
                 let t = timestamps.take().expect("checked");
                 let v = values.next().expect("checked");
-                Some((t, f64::from_bits(u64::from_le_bytes(v.try_into().expect("chunks of 8 bytes")))))
+                Some((t, f64::from_le_bytes(*v)))
             });
             f(id, &mut samples);
             // `f` may not have read all samples of the run.
@@ -137,6 +137,6 @@ impl<'a> FloatColumn<'a> {
 
     /// The series of the column, in order. A series may occur several times.
     pub fn ids(&self) -> impl Iterator<Item = SeriesId> + use<'a> {
-        self.ids.chunks_exact(16).map(|b| SeriesId(u128::from_le_bytes(b.try_into().expect("chunks of 16 bytes"))))
+        self.ids.as_chunks().0.iter().map(|b| SeriesId(u128::from_le_bytes(*b)))
     }
 }

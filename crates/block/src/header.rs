@@ -191,7 +191,7 @@ impl IndexHeader {
 impl Footer {
     /// Returns `None` if the parts do not fill the file up to `end`.
     fn parse(bytes: &[u8], end: u64) -> Option<Footer> {
-        let mut numbers = bytes.chunks_exact(8).map(|b| u64::from_le_bytes(b.try_into().expect("eight bytes")));
+        let mut numbers = bytes.as_chunks().0.iter().map(|b| u64::from_le_bytes(*b));
         let mut next = || numbers.next();
         let footer = Footer { meta: next()?, tombstones: next()?, front: next()?, back: next()?, len: next()? };
         let tombstones = if footer.tombstones == ABSENT { 0 } else { footer.tombstones };

@@ -233,7 +233,9 @@ impl fmt::Display for Features {
 
 name!(
     /// The version of a binary: `a-zA-Z0-9.+-`, at most 64 bytes.
-    BinaryVersion, 64, |b| b.is_ascii_alphanumeric() || b".+-".contains(&b)
+    BinaryVersion,
+    64,
+    |b| b.is_ascii_alphanumeric() || b".+-".contains(&b)
 );
 
 impl BinaryVersion {

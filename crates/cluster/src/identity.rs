@@ -76,16 +76,22 @@ pub(crate) use name;
 
 name!(
     /// Name of a node, unique in its cluster: `a-zA-Z0-9._-`, at most 128 bytes.
-    NodeId, 128, |b| b.is_ascii_alphanumeric() || b"._-".contains(&b)
+    NodeId,
+    128,
+    |b| b.is_ascii_alphanumeric() || b"._-".contains(&b)
 );
 name!(
     /// Zone of a node. Nodes in one zone, such as a data centre, can fail together: `a-zA-Z0-9._-`, at most 128 bytes.
-    Zone, 128, |b| b.is_ascii_alphanumeric() || b"._-".contains(&b)
+    Zone,
+    128,
+    |b| b.is_ascii_alphanumeric() || b"._-".contains(&b)
 );
 name!(
     /// `host:port` of a node's gRPC listener: printable ASCII without spaces, at most 261 bytes (a DNS name and a
     /// port).
-    Address, 261, |b| b.is_ascii_graphic()
+    Address,
+    261,
+    |b| b.is_ascii_graphic()
 );
 
 /// Splits `host:port` into the host and the rest with its colon. The port may be missing.

@@ -16,7 +16,9 @@ pub(crate) use codec::{get_changes, put_changes};
 
 name!(
     /// The value of the label that names a pair or one of its replicas: at most 128 bytes.
-    PairName, 128, |_| true
+    PairName,
+    128,
+    |_| true
 );
 
 /// Identifies a pair.

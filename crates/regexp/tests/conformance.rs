@@ -21,7 +21,7 @@ fn bytes(case: &Value, field: &str) -> Option<Vec<u8>> {
         bits.extend((0..6).rev().map(|i| digit(b) >> i & 1));
         bits
     });
-    Some(bits.chunks_exact(8).map(|byte| byte.iter().fold(0, |n, bit| n << 1 | bit)).collect())
+    Some(bits.as_chunks::<8>().0.iter().map(|byte| byte.iter().fold(0, |n, bit| n << 1 | bit)).collect())
 }
 
 /// The text as a Go regexp sees it: with U+FFFD for each byte that is not UTF-8.

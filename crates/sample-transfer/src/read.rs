@@ -263,7 +263,7 @@ impl<'a> Reader<'a> {
             unread.gaps.insert(gap.to_owned());
         }
         // Narthex stores no invalid series, so one in its response indicates corruption.
-        read_response(response, Some(unread).filter(|_| self.view == SeriesView::Served), each)
+        read_response(response, (self.view == SeriesView::Served).then_some(unread), each)
     }
 
     fn send(&self, path: &str, query: &RemoteReadQuery) -> Result<Response<'a>, Error> {

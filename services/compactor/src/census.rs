@@ -170,7 +170,7 @@ impl Censuses {
             let census = self.get(bucket, &block.meta, change).await?;
             unused.retain(|entry| !census.entries.contains(entry));
         }
-        Some(unused).filter(|_| !blocks.is_empty())
+        (!blocks.is_empty()).then_some(unused)
     }
 }
 

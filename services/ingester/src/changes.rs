@@ -50,7 +50,8 @@ impl Oldest {
         self.0.truncate(self.0.partition_point(|(_, earlier)| *earlier < mint));
         // Merge entries before the push, so that the list of each tenant does not double its capacity once more.
         if self.0.len() == ENTRIES_MAX {
-            let joined: Vec<_> = self.0[..ENTRIES_MAX / 2].chunks_exact(2).map(|two| (two[1].0, two[0].1)).collect();
+            let joined: Vec<_> =
+                self.0[..ENTRIES_MAX / 2].as_chunks().0.iter().map(|[older, newer]| (newer.0, older.1)).collect();
             self.0.splice(..ENTRIES_MAX / 2, joined);
         }
         self.0.push((position, mint));

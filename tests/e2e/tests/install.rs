@@ -209,7 +209,7 @@ fn without_a_new_enough_rust_the_setup_says_which_is_needed() -> Result<()> {
         let mut setup = Command::new(checkout().join("tools/setup.sh"));
         let Output { status, stderr, .. } = setup.env("PATH", path_with(folder.path())).output()?;
         let text = String::from_utf8(stderr)?;
-        let says = ["Rust 1.95 or newer", expected, "https://sh.rustup.rs"].iter().all(|part| text.contains(part));
+        let says = ["Rust 1.100 or newer", expected, "https://sh.rustup.rs"].iter().all(|part| text.contains(part));
         ensure!(status.code() == Some(1) && says, "{cargo}: {status}: {text}");
     }
     Ok(())

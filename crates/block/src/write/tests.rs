@@ -65,7 +65,7 @@ impl OutputFile for RecordingFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let taken = bytes.len() as u64;
         let capacity =
-            self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |capacity| capacity.checked_sub(taken));
+            self.free_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, |capacity| capacity.checked_sub(taken));
         capacity.map_err(|_| io::ErrorKind::StorageFull)?;
         self.file.append(bytes)
     }

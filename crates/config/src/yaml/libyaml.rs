@@ -21,7 +21,7 @@ pub(super) fn rewrite(written: &str) -> Option<String> {
 
 /// The first error of the first document, with its offset in bytes.
 fn first_error(text: &str) -> Option<(ErrorKind, usize)> {
-    let events = Parser::new_from_str(text).take_while(|event| !matches!(event, Ok((Event::DocumentEnd, _))));
+    let events = Parser::new_from_str(text).take_while(|event| !matches!(event, Ok((Event::DocumentEnd { .. }, _))));
     let error = events.filter_map(Result::err).next()?;
     Some((error.kind().clone(), error.marker().byte_offset()?))
 }

@@ -117,15 +117,17 @@ impl Document {
                     (None, None) => SyntaxError { at, text },
                 }
             })?;
-            if matches!(event, Event::DocumentEnd | Event::StreamEnd) {
+            if matches!(event, Event::DocumentEnd { .. } | Event::StreamEnd { .. }) {
                 break;
             }
             building.take(event, span)?;
         }
         // `---` without content starts an empty scalar.
         let has_more = events.take(2).any(|event| match event {
-            Ok((Event::Scalar(value, ..), _)) => !matches!(&*value, "" | "~"),
-            Ok((event, _)) => !matches!(event, Event::DocumentStart(..) | Event::DocumentEnd | Event::StreamEnd),
+            Ok((Event::Scalar { value, .. }, _)) => !matches!(&*value, "" | "~"),
+            Ok((event, _)) => {
+                !matches!(event, Event::DocumentStart { .. } | Event::DocumentEnd { .. } | Event::StreamEnd { .. })
+            }
             Err(_) => true,
         });
         Ok(Document {
@@ -272,12 +274,14 @@ impl TreeBuilder<'_> {
         let start = span.tag_start.unwrap_or(span.start);
         let at = self.position(&start);
         match event {
-            Event::Scalar(value, style, anchor, tag) => {
+            Event::Scalar { value, style, anchor_id: anchor, tag, .. } => {
                 self.check_widened(style, span)?;
                 let key = self.open.last().and_then(|open| open.key);
                 let at = match style {
                     // The parser returns the start of a block scalar's text, which can be several lines below.
-                    ScalarStyle::Literal | ScalarStyle::Folded if span.tag_start.is_none() && key.is_some() => {
+                    ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. }
+                        if span.tag_start.is_none() && key.is_some() =>
+                    {
                         self.block_indicator().unwrap_or(at)
                     }
                     _ => at,
@@ -285,20 +289,20 @@ impl TreeBuilder<'_> {
                 self.scalar_end = self.position(&span.end);
                 self.check_tabs(at)?;
                 let (tag, forced_plain) = tag_name(tag.as_deref());
-                let plain = forced_plain || (tag.is_none() && style == ScalarStyle::Plain);
+                let plain = forced_plain || (tag.is_none() && matches!(style, ScalarStyle::Plain { .. }));
                 let id = self.push(at, tag, YamlNodeKind::Scalar { value: value.into_owned(), plain }, anchor);
                 self.attach(id);
             }
-            Event::SequenceStart(style, anchor, tag) => {
+            Event::SequenceStart { style, anchor_id: anchor, tag, .. } => {
                 self.start(at, tag.as_deref(), style, YamlNodeKind::Sequence(Vec::new()), anchor)?;
             }
-            Event::MappingStart(style, anchor, tag) => {
+            Event::MappingStart { style, anchor_id: anchor, tag, .. } => {
                 self.start(at, tag.as_deref(), style, YamlNodeKind::Mapping(Vec::new()), anchor)?;
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 self.open.pop();
             }
-            Event::Alias(anchor) => {
+            Event::Alias { anchor_id: anchor, .. } => {
                 let Some(target) = self.anchors.get(&anchor).copied() else {
                     return Err(SyntaxError { at, text: "unknown anchor referenced".to_owned() });
                 };
@@ -306,7 +310,7 @@ impl TreeBuilder<'_> {
                 self.attach(id);
             }
             // This event follows the node to which the anchor belongs.
-            Event::Anchor(anchor, name) => {
+            Event::Anchor { anchor_id: anchor, name, .. } => {
                 if let Some(id) = self.anchors.get(&anchor) {
                     self.nodes[id.0].at = self.nodes[id.0].at.min(at);
                 }
@@ -315,7 +319,7 @@ impl TreeBuilder<'_> {
                     return Err(SyntaxError { at, text: text.to_owned() });
                 }
             }
-            Event::DocumentStart(_, Some(version)) if (version.major, version.minor) != (1, 1) => {
+            Event::DocumentStart { version: Some(version), .. } if (version.major, version.minor) != (1, 1) => {
                 return Err(SyntaxError { at, text: "found incompatible YAML document".to_owned() });
             }
             // Other events mark the start or end of documents.
@@ -359,8 +363,8 @@ impl TreeBuilder<'_> {
     /// Rejects tabs at the start of lines in scalars whose text depends on indentation.
     fn check_widened(&self, style: ScalarStyle, span: Span) -> Result<(), SyntaxError> {
         let first = match style {
-            ScalarStyle::Literal | ScalarStyle::Folded => span.start.line(),
-            ScalarStyle::Plain if !self.open.last().is_some_and(|open| open.flow) => span.start.line() + 1,
+            ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. } => span.start.line(),
+            ScalarStyle::Plain { .. } if !self.open.last().is_some_and(|open| open.flow) => span.start.line() + 1,
             _ => return Ok(()),
         };
         let starts_with_tab = |line: &usize| self.lines.get(line - 1).is_some_and(|text| text.starts_with('\t'));

@@ -36,7 +36,7 @@ impl SummaryMetric {
         let at = count.fetch_add(1, Ordering::Relaxed);
         recent[at as usize % RECENT_MAX].store(value.to_bits(), Ordering::Relaxed);
         let add = |bits| Some((f64::from_bits(bits) + value).to_bits());
-        sum.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok();
+        sum.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok();
     }
 
     /// The recent values, sorted.

@@ -119,7 +119,7 @@ impl ObjectStore for FaultyStore {
         }
         let less_one = |left: u64| left.checked_sub(1);
         if key.as_ref().starts_with("closed/")
-            && self.conflicts.fetch_update(Ordering::SeqCst, Ordering::SeqCst, less_one).is_ok()
+            && self.conflicts.try_update(Ordering::SeqCst, Ordering::SeqCst, less_one).is_ok()
         {
             // The S3 client reports status 409 like this.
             return Err(object_store::Error::AlreadyExists { path: key.to_string(), source: "409 Conflict".into() });

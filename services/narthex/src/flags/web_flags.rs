@@ -79,7 +79,7 @@ impl WebFlags {
 
     /// Whether pages of an origin may change something: those of the external URL, and those that the user has named.
     pub(crate) fn trusted_origins(&self) -> anyhow::Result<impl Fn(&str) -> bool + Send + Sync + use<>> {
-        let named = Some(self.cors_origin()?).filter(|_| self.cors_origin != ANY_ORIGIN);
+        let named = (self.cors_origin != ANY_ORIGIN).then_some(self.cors_origin()?);
         let own = format!("{}/", self.external_url());
         Ok(move |origin: &str| {
             own.starts_with(&format!("{origin}/")) || named.as_ref().is_some_and(|named| named.is_match(origin))

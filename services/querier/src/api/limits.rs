@@ -21,7 +21,7 @@ pub(crate) async fn limits(api: &Api, form: &Form) -> ApiResult {
     let is_operator = form.caller.is_operator();
     let groups = if is_operator { api.sources.status.limits().await } else { Vec::new().into() };
     let memory = &api.sources.process.memory;
-    let queries = Some(api.evaluator.memory()).filter(|_| is_operator);
+    let queries = is_operator.then_some(api.evaluator.memory());
     let budgets = if is_operator { memory.usage() } else { Vec::new() };
     let mut warnings = groups.warnings;
     let mut tenants = Vec::new();

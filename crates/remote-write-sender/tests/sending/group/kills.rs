@@ -70,7 +70,7 @@ impl Model {
             let written = &self.cluster.written;
             let count = self.cluster.members.lock().unwrap().len();
             let running: Vec<usize> = (0..count).filter(|n| self.cluster.with(*n, |m| m.is_reachable())).collect();
-            let missing = Some(self.random.index(12)).filter(|_| running.len() == 3);
+            let missing = (running.len() == 3).then_some(self.random.index(12));
             for n in running.into_iter().filter(|n| Some(*n) != missing) {
                 let mut new = written.batches().split_off(known);
                 while !new.is_empty() {
