@@ -23,8 +23,8 @@ pub fn binary() -> Result<PathBuf> {
 /// A binary in the build folder of the running binary or test.
 pub fn built_binary(name: &str) -> Result<PathBuf> {
     let this = std::env::current_exe().context("path of this program")?;
-    // <target>/debug/chaos-run, <target>/debug/deps/e2e-0123456789abcdef
-    let found = this.ancestors().skip(1).take(2).map(|folder| folder.join(name)).find(|path| path.is_file());
+    // <target>/debug/chaos-run, <target>/debug/build/e2e/HASH/out/e2e-HASH
+    let found = this.ancestors().skip(1).step_by(4).take(2).map(|folder| folder.join(name)).find(|path| path.is_file());
     found.with_context(|| format!("no {name} beside {}: build it with `cargo build --bin {name}`", this.display()))
 }
 
