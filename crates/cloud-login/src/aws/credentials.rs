@@ -60,6 +60,10 @@ pub async fn sign_with(
     let hash = reqsign::hash::hex_sha256(&RustCryptoProvider, body)?;
     let request = Request::builder().method(method).uri(url).header("x-amz-content-sha256", hash).body(());
     let (mut head, ()) = request.map_err(|e| reqsign::Error::request_invalid(format!("{url}: {e}")))?.into_parts();
+    // Without TLS, the HTTP client sends the port as it is written. `reqsign` would omit port 80.
+    if let (Some("http"), Some(authority)) = (head.uri.scheme_str(), head.uri.authority()) {
+        head.headers.insert(HOST, authority.as_str().parse().expect("an authority is visible ASCII"));
+    }
     head.headers.extend(headers);
     let context = Context::new().with_crypto(RustCryptoProvider);
     // All services except S3 sign a path that is escaped twice.
@@ -107,7 +111,8 @@ impl Credentials {
             return Ok(region);
         }
         // Hosts outside of EC2 have no metadata service.
-        IMDSv2RegionProvider::new().resolve_region(&context).await.ok().flatten().ok_or(Error::NoRegion)
+        let instance = IMDSv2RegionProvider::new().with_timeout(SEARCH_TIMEOUT);
+        instance.resolve_region(&context).await.ok().flatten().ok_or(Error::NoRegion)
     }
 
     /// Returns the credentials for a request to `region`. Unexpired credentials stay in use while their renewal runs or

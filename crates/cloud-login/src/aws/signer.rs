@@ -37,26 +37,6 @@ impl Signer {
     /// Adds a signature to the headers of a request.
     pub async fn sign(&self, method: Method, url: &str, headers: HeaderMap, body: &[u8]) -> Result<HeaderMap, Error> {
         let region = self.region.get_or_try_init(|| self.credentials.region()).await?;
-        self.credentials.sign(method, &self.service, region, &without_default_port(url), headers, body).await
-    }
-}
-
-/// The signature covers the `Host` header, in which the client omits the default HTTPS port.
-fn without_default_port(url: &str) -> String {
-    let Some(rest) = url.strip_prefix("https://") else { return url.to_owned() };
-    let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    format!("https://{}{path}", authority.strip_suffix(":443").unwrap_or(authority))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_port_of_https_is_not_signed() {
-        assert_eq!(without_default_port("https://h:443/a:443"), "https://h/a:443");
-        for url in ["https://h:8443/a", "http://h:443/a", "https://h"] {
-            assert_eq!(without_default_port(url), url);
-        }
+        self.credentials.sign(method, &self.service, region, url, headers, body).await
     }
 }

@@ -105,9 +105,11 @@ async fn profile_credential(context: &Context, region: &str, profile: &Profile) 
 
 /// The role of the service account, else of the task or pod, else of the instance.
 async fn workload_credential(context: &Context) -> reqsign::Result<Option<Credential>> {
-    if let Some(credential) = AssumeRoleWithWebIdentityCredentialProvider::default().provide_credential(context).await?
-    {
-        return Ok(Some(credential));
+    // Without these, `reqsign` would take the role of the default profile, also if another profile is configured.
+    if let (Some(arn), Some(file)) = (context.env_var("AWS_ROLE_ARN"), context.env_var("AWS_WEB_IDENTITY_TOKEN_FILE")) {
+        return AssumeRoleWithWebIdentityCredentialProvider::with_config(arn, file.into())
+            .provide_credential(context)
+            .await;
     }
     if let Some(credential) = ECSCredentialProvider::default().provide_credential(context).await? {
         return Ok(Some(credential));

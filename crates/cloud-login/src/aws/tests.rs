@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use httpclient::{HeaderMap, Method};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::aws::{AssumedRole, AwsEnvironment, AwsIdentity, Credentials};
+use crate::aws::{AssumedRole, AwsEnvironment, AwsIdentity, Credential, Credentials, sign_with};
 
 const ROLE: &str = "arn:aws:iam::123456789012:role/other";
 
@@ -152,6 +153,35 @@ async fn a_profile_never_silently_becomes_the_role_of_the_instance() {
 }
 
 #[tokio::test]
+async fn a_profile_with_only_a_region_does_not_take_the_role_of_the_default_profile() {
+    let machine = Machine::start().await;
+    let token = machine.write("token", "made-up");
+    machine.write(".aws/config", &format!("{CONFIG}[default]\nrole_arn = {ROLE}\nweb_identity_token_file = {token}\n"));
+    assert!(machine.key(AwsIdentity::default(), &[]).await.starts_with("ASIASERVICEACCOUNT"));
+    assert_eq!(machine.key(profile("regional"), &[]).await, "instance");
+}
+
+#[tokio::test]
+async fn the_signature_covers_the_port_that_the_client_sends() {
+    let keys = Credential { access_key_id: "a".to_owned(), secret_access_key: "s".to_owned(), ..Credential::default() };
+    let sign =
+        async |url| sign_with(&keys, Method::POST, "aps", "eu-west-1", url, HeaderMap::new(), b"").await.unwrap();
+    for (with_port, without, is_sent) in [
+        ("http://h:80/", "http://h/", true),
+        ("https://h:443/", "https://h/", false),
+        ("https://h:8443/", "https://h/", true),
+    ] {
+        let (first, second) = loop {
+            let (first, second) = (sign(with_port).await, sign(without).await);
+            if first["x-amz-date"] == second["x-amz-date"] {
+                break (first, second);
+            }
+        };
+        assert_eq!(first["authorization"] != second["authorization"], is_sent, "{with_port}");
+    }
+}
+
+#[tokio::test]
 async fn a_role_is_assumed_once_in_its_partition() {
     let machine = Machine::start().await;
     let role = AssumedRole { arn: ROLE.replace(":aws:", ":aws-cn:"), external_id: Some("outside".to_owned()) };
@@ -177,7 +207,7 @@ async fn with_fips_a_role_is_assumed_at_the_fips_host() {
         _ => None,
     });
     let login = crate::Login::new(config.remote_write[0].login.as_ref().unwrap(), &environment).unwrap();
-    login.authorize(&machine.url, httpclient::HeaderMap::new(), b"").await.unwrap();
+    login.authorize(&machine.url, HeaderMap::new(), b"").await.unwrap();
     let requests = machine.requests.lock();
     assert!(requests[0].contains("Host: sts-fips.us-east-2.amazonaws.com\r"), "{requests:?}");
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use config::HttpClientConfig;
 use httpclient::{Client, EnvironmentProxy, UnsupportedOption};
 use hyper::{Request, Response};
-use reqsign::{CommandExecute, CommandOutput, Context, Error, FileRead, HttpSend, Result, RustCryptoProvider};
+use reqsign::{CommandExecute, CommandOutput, Context, Error, FileRead, HttpSend, Result, RustCryptoProvider, Sleep};
 
 use crate::aws::AwsEnvironment;
 use crate::aws::environment::fips_sts_host;
@@ -71,6 +71,7 @@ impl Transport {
             .with_file_read(self.clone())
             .with_http_send(self.clone())
             .with_command_execute(self.clone())
+            .with_sleep(self.clone())
     }
 }
 
@@ -117,6 +118,13 @@ impl CommandExecute for Transport {
         let output = tokio::process::Command::new(binary).args(args).stdin(Stdio::null()).kill_on_drop(true).output();
         let output = output.await.map_err(|error| unexpected(format!("run {binary}: {error}")))?;
         Ok(CommandOutput { status: output.status.code().unwrap_or(-1), stdout: output.stdout, stderr: output.stderr })
+    }
+}
+
+impl Sleep for Transport {
+    async fn sleep(&self, duration: Duration) -> Result<()> {
+        tokio::time::sleep(duration).await;
+        Ok(())
     }
 }
 
