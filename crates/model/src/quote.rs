@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Write};
 
+pub use regexp::is_print;
+
 /// Displays bytes as a Go string literal.
 #[derive(Clone, Copy, Debug)]
 pub struct Quoted<'a>(pub &'a [u8]);
@@ -34,20 +36,6 @@ pub fn write_char(out: &mut impl Write, c: char, quote: char) -> fmt::Result {
         c if u32::from(c) < 0x10000 => write!(out, "\\u{:04x}", u32::from(c)),
         c => write!(out, "\\U{:08x}", u32::from(c)),
     }
-}
-
-/// Whether Go's `strconv.IsPrint` is true: for letters, marks, numbers, punctuation, symbols and the ASCII space.
-///
-/// The standard library applies the same rule in `Debug` of strings. A letter before the character avoids that a mark
-/// is escaped because it starts the text.
-pub fn is_print(c: char) -> bool {
-    if c.is_ascii() {
-        return !c.is_ascii_control();
-    }
-    let mut buf = [0; 5];
-    buf[0] = b'a';
-    let len = 1 + c.encode_utf8(&mut buf[1..]).len();
-    std::str::from_utf8(&buf[..len]).is_ok_and(|s| s.escape_debug().nth(1) == Some(c))
 }
 
 #[cfg(test)]

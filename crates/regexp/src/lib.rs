@@ -31,6 +31,7 @@ pub use pattern::NFA_BYTES_MAX;
 use pattern::{CompiledPattern, Use};
 pub use syntax::compiling_bytes;
 use template::Piece;
+pub use unicode::{is_assigned, is_print};
 
 /// A compiled regular expression. Clones share memory. Threads that match with clones share a pool of scratch memory,
 /// from which each takes its own without waiting.

@@ -1,4 +1,4 @@
-//! Derives the tables of Unicode 15.0, which Go uses, from Unicode 16.0, which `regex-syntax` uses.
+//! Derives the tables of Unicode 15.0, which Go 1.26 uses, from Unicode 16.0, which `regex-syntax` uses.
 //!
 //! The property `Age` removes all newer characters. The few characters whose properties changed are listed below.
 //! They were found by comparing every category, script and case orbit of Go 1.26 with these tables. There are no
@@ -91,6 +91,10 @@ static LETTERS_AND_DIGITS: LazyLock<ClassUnicode> = LazyLock::new(|| {
     class.intersect(&KNOWN);
     class
 });
+
+/// Letters, marks, numbers, punctuation and symbols.
+static PRINTABLE: LazyLock<ClassUnicode> =
+    LazyLock::new(|| query(r"[\p{age=15.0}&&[\p{gc=L}\p{gc=M}\p{gc=N}\p{gc=P}\p{gc=S}]]"));
 
 pub(crate) fn any() -> ClassUnicode {
     ClassUnicode::new([ClassUnicodeRange::new('\0', char::MAX)])
@@ -199,7 +203,21 @@ pub(crate) fn is_letter_or_digit(c: char) -> bool {
     if c.is_ascii() {
         return c.is_ascii_alphanumeric();
     }
-    let ranges = LETTERS_AND_DIGITS.ranges();
+    contains(&LETTERS_AND_DIGITS, c)
+}
+
+/// Whether Go's `strconv.IsPrint` is true: for letters, marks, numbers, punctuation, symbols and the ASCII space.
+pub fn is_print(c: char) -> bool {
+    if c.is_ascii() { !c.is_ascii_control() } else { contains(&PRINTABLE, c) }
+}
+
+/// Whether Unicode 15.0 has the character. The standard library knows more with each release.
+pub fn is_assigned(c: char) -> bool {
+    contains(&KNOWN, c)
+}
+
+fn contains(class: &ClassUnicode, c: char) -> bool {
+    let ranges = class.ranges();
     let at = ranges.partition_point(|r| r.end() < c);
     ranges.get(at).is_some_and(|r| r.start() <= c)
 }

@@ -2,6 +2,8 @@
 //! mappings of Unicode 15.0. Rust's functions map some characters to several (`ß` to `SS`) and support newer
 //! characters.
 
+use regexp::is_assigned;
+
 /// Converts `text` to lower case.
 pub fn to_lower(text: &str) -> String {
     if text.is_ascii() { text.to_ascii_lowercase() } else { text.chars().map(lower).collect() }
@@ -32,16 +34,9 @@ fn upper(c: char) -> char {
 /// The mapped character, or `c` if the mapping has several characters or is newer than Unicode 15.0.
 fn simple(c: char, mut mapped: impl ExactSizeIterator<Item = char>) -> char {
     match (mapped.len(), mapped.next()) {
-        (1, Some(mapped)) if !is_newer(c) && !is_newer(mapped) => mapped,
+        (1, Some(mapped)) if is_assigned(c) && is_assigned(mapped) => mapped,
         _ => c,
     }
-}
-
-/// Letters added after Unicode 15.0, and two old ones that got their other case later.
-fn is_newer(c: char) -> bool {
-    matches!(c,
-        '\u{1C89}'..='\u{1C8A}' | '\u{A7CB}'..='\u{A7CF}' | '\u{A7D2}'..='\u{A7D5}' | '\u{A7DA}'..='\u{A7DC}'
-        | '\u{10D50}'..='\u{10D85}' | '\u{16EA0}'..='\u{16ED3}')
 }
 
 #[cfg(test)]

@@ -95,3 +95,10 @@ fn names_are_parsed_as_in_go() {
     assert!(CATEGORIES.is_sorted() && SCRIPTS.is_sorted() && ALIASES.is_sorted() && ALIASES.len() == 42);
     assert!(ALIASES.iter().all(|(_, name)| CATEGORIES.contains(name)));
 }
+
+/// The number and the sum of the code points were computed with Go 1.26.
+#[test]
+fn printable_characters_are_those_of_go() {
+    let printable = Vec::from_iter(('\0'..=char::MAX).filter(|c| is_print(*c)).map(u64::from));
+    assert_eq!((printable.len(), printable.iter().sum::<u64>()), (148_998, 15_750_900_724));
+}
