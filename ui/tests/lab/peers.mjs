@@ -1,6 +1,6 @@
 // Other systems that Narthex talks to, on free ports of loopback.
 import { execFileSync, spawn } from 'node:child_process';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -15,17 +15,23 @@ export function findAlertmanager() {
 
 export async function startAlertmanager() {
   const address = `127.0.0.1:${await freePorts(1)}`;
-  const cwd = mkdtempSync(join(tmpdir(), 'narthex-page-'));
-  writeFileSync(join(cwd, 'am.yml'), '{ route: { receiver: none }, receivers: [{ name: none }] }');
-  const flags = ['--config.file=am.yml', '--storage.path=data', '--cluster.listen-address='];
-  const child = spawn(findAlertmanager(), [...flags, `--web.listen-address=${address}`], { cwd, stdio: 'ignore' });
+  const folder = mkdtempSync(join(tmpdir(), 'narthex-page-'));
+  const [binary, config] = [join(folder, 'alertmanager'), join(folder, 'am.yml')];
+  // Debian's build reads its templates below /usr/share. The copy has a relative path of the same length.
+  const original = readFileSync(findAlertmanager(), 'latin1');
+  const relocated = original.replaceAll('/usr/share/prometheus/alertmanager', 'usr/share//prometheus/alertmanager');
+  writeFileSync(binary, relocated, { encoding: 'latin1', mode: 0o755 });
+  writeFileSync(config, '{ route: { receiver: none }, receivers: [{ name: none }] }');
+  const flags = [`--config.file=${config}`, `--storage.path=${join(folder, 'data')}`, '--cluster.listen-address='];
+  const cwd = join(findAlertmanager(), '../../..');
+  const child = spawn(binary, [...flags, `--web.listen-address=${address}`], { cwd, stdio: 'ignore' });
   const ended = new Promise((resolve) => child.once('exit', resolve));
   const alerts = () => fetch(`http://${address}/api/v2/alerts`).then((response) => response.json());
   await until(() => alerts().catch(() => false), 60_000);
   const stop = async () => {
     child.kill('SIGKILL');
     await ended;
-    rmSync(cwd, { recursive: true, force: true });
+    rmSync(folder, { recursive: true, force: true });
   };
   return { address, alerts, stop };
 }
