@@ -49,6 +49,10 @@ const ADDED_SERIES_MAX: usize = 4096;
 /// A selection with more series records their visible part without the apply lock: see `isolation.rs`.
 pub(crate) const LOCKED_SERIES_MAX: usize = 16_384;
 
+/// A selection without samples searches no further partition once it has this many series, until they are read. Its reader
+/// often has a limit. Smaller selections are searched whole, and so they are cached.
+const SEARCHED_AHEAD: usize = 2048;
+
 /// A list of series, or of label names or values, up to this size is never rejected.
 const LIST_BYTES_FREE: usize = 1 << 20;
 
@@ -77,6 +81,8 @@ pub struct Selection {
     range: TimeRange,
     samples: WantedSamples,
     labels: WantedLabels,
+    /// The partitions that come after `series`.
+    rest: Option<Box<UnfinishedSearch>>,
     /// Number of series in the batches so far.
     returned: usize,
     /// (partition, series), in the order of the selection, except for the last `unsorted`.
@@ -92,41 +98,49 @@ pub struct Selection {
     skipped_range: Option<TimeRange>,
 }
 
+/// A search that has stopped after some partitions.
+struct UnfinishedSearch {
+    request: SelectRequest,
+    progress: SearchProgress,
+}
+
+#[derive(Clone, Copy, Default)]
+struct SearchProgress {
+    /// The first partition that is not searched yet.
+    next_partition: u32,
+    /// Number of matching series in the earlier partitions.
+    matched: usize,
+}
+
+/// Matching series, sorted by partition.
+struct Resolved {
+    series: Vec<(u32, SelectedSeries)>,
+    /// `None` if no partition is left.
+    progress: Option<SearchProgress>,
+}
+
 impl Head {
-    /// Selects series. The selection contains everything that was applied before the call, and nothing that is
-    /// applied later. With a cut, it lacks the newest samples that came after the cut.
+    /// Selects series. The selection contains everything that was applied before the call, and no sample that is
+    /// applied later. With a cut, it lacks the newest samples that came after the cut. Only a large selection without
+    /// samples can list series that are created while it is read, as in Prometheus.
     pub fn select(self: &Arc<Head>, request: &SelectRequest, order: Order) -> Result<Selection, SelectError> {
-        let tenant = self.tenant(&request.tenant);
-        let mut series = match &tenant {
-            Some(tenant) => self.resolve(tenant, request, order)?,
-            None => Vec::new(),
-        };
-        // Partitions are divided by the highest bits of ids, so each can be sorted by itself. Only a forged snapshot
-        // breaks this.
-        let is_in_place = |(p, s): &(u32, SelectedSeries)| s.id.partition(self.limits.partition_count).0 == *p;
-        let mut unsorted = 0;
-        match (order, &tenant) {
-            (Order::Id, _) if series.iter().all(is_in_place) => unsorted = series.len(),
-            (Order::Id, _) => sort_by_id(&mut series),
-            (Order::Labels, Some(tenant)) => series = sorted_by_labels(tenant, &series, request.range),
-            (Order::Labels, None) | (Order::Any, _) => {}
-        }
-        let range = request.range;
-        let samples = request.samples;
-        Ok(Selection {
+        let mut selection = Selection {
             head: self.clone(),
-            tenant,
-            range,
-            samples,
+            tenant: self.tenant(&request.tenant),
+            range: request.range,
+            samples: request.samples,
             labels: request.labels.clone(),
+            rest: None,
             returned: 0,
-            series: series.into(),
-            unsorted,
+            series: VecDeque::new(),
+            unsorted: 0,
             batch_series: BATCH_SERIES_FIRST,
             batch_bytes: 0,
             skipped_chunks: None,
             skipped_range: None,
-        })
+        };
+        selection.search(request, order, SearchProgress::default())?;
+        Ok(selection)
     }
 
     /// A time range that includes the corrupt chunks that selections have skipped. `None` once the head has dropped
@@ -192,46 +206,52 @@ impl Head {
         storage::PartitionSet::new(self.limits.partition_count, held)
     }
 
-    /// The matching series, sorted by partition.
+    /// The matching series from `progress` on.
     fn resolve(
         &self,
         tenant: &Arc<Tenant>,
         request: &SelectRequest,
         order: Order,
-    ) -> Result<Vec<(u32, SelectedSeries)>, SelectError> {
+        progress: SearchProgress,
+    ) -> Result<Resolved, SelectError> {
         let in_shard = |p: &u32| {
             let count = request.shard.count;
             let partitions = self.limits.partition_count;
             if count <= partitions { p / (partitions / count) == request.shard.index } else { true }
         };
-        let partitions: Vec<u32> = (0..self.limits.partition_count).filter(in_shard).collect();
+        let partitions: Vec<u32> = (progress.next_partition..self.limits.partition_count).filter(in_shard).collect();
         let mut found = loop {
-            if let Some(found) = self.try_resolve(tenant, &partitions, request, order)? {
+            if let Some(found) = self.try_resolve(tenant, &partitions, request, order, progress.matched)? {
                 break found;
             }
         };
         if request.shard.count > 1 {
-            found.retain(|(_, s)| request.shard.contains(s.id));
+            found.series.retain(|(_, s)| request.shard.contains(s.id));
         }
         Ok(found)
     }
 
-    /// Returns `None` if series got new numbers meanwhile.
+    /// Returns `None` if series got new numbers meanwhile. Earlier partitions had `matched` series.
     fn try_resolve(
         &self,
         tenant: &Arc<Tenant>,
         partitions: &[u32],
         request: &SelectRequest,
         order: Order,
-    ) -> Result<Option<Vec<(u32, SelectedSeries)>>, SelectError> {
+        matched: usize,
+    ) -> Result<Option<Resolved>, SelectError> {
         // Series created later are invisible. Otherwise a part of a target's first scrape could be seen.
         let guard = self.apply_lock.lock();
         let is_shared = !tenant.is_split();
         let partitions = if is_shared { &[0] } else { partitions };
         let bounds: Vec<Bounds> = partitions.iter().map(|p| tenant.bounds(*p)).collect();
         drop(guard);
-        let Some(matches) = self.find_matches(tenant, partitions, &bounds, request)? else { return Ok(None) };
+        let Some(matches) = self.find_matches(tenant, partitions, &bounds, request, order, matched)? else {
+            return Ok(None);
+        };
         let count = matches.series_count();
+        let next_partition = partitions.get(matches.indexes().len());
+        let progress = next_partition.map(|p| SearchProgress { next_partition: *p, matched: matched + count });
         let mut found = Vec::with_capacity(count);
         // Large selections run one at a time, because `has_capacity` sees the memory of a list only once it is filled.
         let reader = (count > LOCKED_SERIES_MAX).then(|| self.isolation.reader());
@@ -266,18 +286,24 @@ impl Head {
             found.iter_mut().for_each(|(p, s)| *p = s.id.partition(self.limits.partition_count).0);
             found.sort_by_key(|(p, _)| *p);
         }
-        Ok(Some(found))
+        Ok(Some(Resolved { series: found, progress }))
     }
 
-    /// The matching series that existed at `bounds`. `None` if series got new numbers since.
+    /// The matching series that existed at `bounds`, in all partitions or in the first ones. `None` if series got new
+    /// numbers since.
     fn find_matches(
         &self,
         tenant: &Arc<Tenant>,
         partitions: &[u32],
         bounds: &[Bounds],
         request: &SelectRequest,
+        order: Order,
+        matched: usize,
     ) -> Result<Option<Arc<Matches>>, SelectError> {
-        let within_limit = |matches: &Matches| matches.series_count() <= request.series_max;
+        let within_limit = |matches: &Matches| matched + matches.series_count() <= request.series_max;
+        // Each search finds at least as many series as all earlier ones, so a whole selection takes few searches.
+        let is_lazy = order == Order::Id && request.samples == WantedSamples::None;
+        let enough = is_lazy.then_some(matched.max(SEARCHED_AHEAD));
         let key = request.series_key();
         let known = self.known_matches(tenant, &key, bounds);
         if known.as_ref().is_some_and(|known| known.added_until(bounds) == Some(0) && within_limit(known)) {
@@ -287,6 +313,9 @@ impl Head {
         let mut matches = Matches::new(tenant, bounds.len());
         let mut conditions = Condition::all(&request.matchers);
         for (p, bounds) in partitions.iter().zip(bounds) {
+            if enough.is_some_and(|enough| matches.series_count() > enough) {
+                return Ok(Some(Arc::new(matches)));
+            }
             let found = match earlier.next() {
                 Some((then, refs)) if then == *bounds => Some(refs.to_vec()),
                 Some((then, refs)) => {
@@ -313,7 +342,7 @@ impl Head {
             }
         }
         let matches = Arc::new(matches);
-        if matches.series_count() <= matches::SERIES_MAX {
+        if matched == 0 && matches.series_count() <= matches::SERIES_MAX {
             self.matches.insert(key, matches.clone());
         }
         Ok(Some(matches))
@@ -486,9 +515,9 @@ impl Selection {
         self.skipped_range
     }
 
-    /// Maximum number of remaining series.
-    pub fn series_count(&self) -> usize {
-        self.series.len()
+    /// Maximum number of remaining series. `None` if some partitions are not searched yet.
+    pub fn series_count(&self) -> Option<usize> {
+        self.rest.is_none().then_some(self.series.len())
     }
 
     /// Maximum length of the distinct labels of the series.
@@ -519,7 +548,12 @@ impl Selection {
     /// Returns the next series, or `None` at the end. A batch is never empty.
     pub fn next_batch(&mut self) -> Result<Option<SeriesBatch>, SelectError> {
         let Some(tenant) = self.tenant.clone() else { return Ok(None) };
-        while !self.series.is_empty() {
+        loop {
+            if self.series.is_empty() {
+                let Some(rest) = self.rest.take() else { return Ok(None) };
+                self.search(&rest.request, Order::Id, rest.progress)?;
+                continue;
+            }
             // The last batches are small again, so that no thread works alone for long at the end.
             let n = self.series.len().min(self.batch_series.min((self.series.len() / 4).max(BATCH_SERIES_FIRST)));
             self.sort_first(n);
@@ -573,7 +607,24 @@ impl Selection {
                 return Ok(Some(batch));
             }
         }
-        Ok(None)
+    }
+
+    /// Replaces the series by those from `progress` on.
+    fn search(&mut self, request: &SelectRequest, order: Order, progress: SearchProgress) -> Result<(), SelectError> {
+        let Some(tenant) = &self.tenant else { return Ok(()) };
+        let Resolved { mut series, progress } = self.head.resolve(tenant, request, order, progress)?;
+        // Partitions are divided by the highest bits of ids, so each can be sorted by itself. Only a forged snapshot
+        // breaks this.
+        let is_in_place = |(p, s): &(u32, SelectedSeries)| s.id.partition(self.head.limits.partition_count).0 == *p;
+        match order {
+            Order::Id if series.iter().all(is_in_place) => self.unsorted = series.len(),
+            Order::Id => sort_by_id(&mut series),
+            Order::Labels => series = sorted_by_labels(tenant, &series, request.range),
+            Order::Any => {}
+        }
+        self.series = series.into();
+        self.rest = progress.map(|progress| Box::new(UnfinishedSearch { request: request.clone(), progress }));
+        Ok(())
     }
 
     /// Sorts further partitions, until the first `count` series are in order.

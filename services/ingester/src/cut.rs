@@ -101,7 +101,7 @@ impl BlockCut<'_> {
         // Sorting copies the text of the labels, so it must finish before the symbol table makes its own copy.
         let sorted = self.select(WantedSamples::All, Order::Labels)?;
         let mut symbols = SymbolsBuilder::with_text_capacity(sorted.symbol_bytes());
-        let mut known = Vec::with_capacity(sorted.series_count());
+        let mut known = Vec::with_capacity(sorted.series_count().unwrap_or(0));
         for_each_series(self.select(WantedSamples::None, Order::Any)?, |s| {
             if deleted.ranges(&s.labels).iter().any(|all| all.mint <= self.range.mint && self.range.maxt <= all.maxt) {
                 return Ok(());

@@ -44,7 +44,7 @@ fn select_around_corruption(
     let is_few = head.knows_few(&request, INLINE_SELECT_MAX)
         || head.selects_few(&request.tenant, &request.matchers, INLINE_SELECT_MAX);
     let found = (is_few && are_quick_to_match(&request.matchers)).then(|| head.select(&request, Order::Id));
-    let is_small = |found: &head::Selection| found.series_count() <= INLINE_READ_MAX;
+    let is_small = |found: &head::Selection| found.series_count().is_some_and(|count| count <= INLINE_READ_MAX);
     let chunks = found.iter().flatten().find(|found| is_small(found)).map(head::Selection::sealed_chunks);
     let note = move |head: &Head, request: &SelectRequest| {
         if chunks.is_some_and(|chunks| (1..=INLINE_CHUNKS_MAX).contains(&chunks)) {

@@ -74,10 +74,10 @@ fn a_repeated_selector_locks_only_the_partitions_with_its_series_or_with_new_one
     let head = head_with(200);
     let request = request(vec![Matcher::equal("instance", "7")], ALL_TIME);
     let select = || (head.knows_few(&request, 1), head.select(&request, Order::Id).unwrap().series_count());
-    assert_eq!(select(), (false, 1));
+    assert_eq!(select(), (false, Some(1)));
     for locks in [1, 2] {
         let (found, work) = work::measure(select);
-        assert_eq!((found, work.locks), ((true, 1), locks));
+        assert_eq!((found, work.locks), ((true, Some(1)), locks));
         write(&head, 200..201, 2);
     }
 }
@@ -85,7 +85,7 @@ fn a_repeated_selector_locks_only_the_partitions_with_its_series_or_with_new_one
 #[test]
 fn only_the_series_of_the_range_are_sorted_for_a_block() {
     let request = request(Vec::new(), TimeRange::new(TimestampMs(0), TimestampMs(2)));
-    assert_eq!(head_with(2000).select(&request, Order::Labels).unwrap().series_count(), 100);
+    assert_eq!(head_with(2000).select(&request, Order::Labels).unwrap().series_count(), Some(100));
 }
 
 #[test]

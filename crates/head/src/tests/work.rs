@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use model::{DurationMs, MatchOp};
+use storage::SelectError;
 
 use super::*;
-use crate::work;
+use crate::{Selection, work};
 
 /// The selected series are a part of these.
 const RELATED: u32 = 64;
@@ -111,12 +112,57 @@ fn a_reader_that_stops_early_sorts_only_the_first_partition() {
         let mut selection = head.select(&request, Order::Id).unwrap();
         (selection.next_batch().unwrap().unwrap(), selection)
     });
-    let id = |n| SeriesId::compute(&tenant(), &series(n), &mut Vec::new());
-    let expected = BTreeSet::from_iter((0..RELATED + 6000).map(id));
+    let expected = sorted_ids(0..RELATED + 6000);
     assert_eq!(work.sorted_series, expected.iter().filter(|id| id.partition(16).0 == 0).count());
 
     let all = first.into_iter().chain(std::iter::from_fn(|| rest.next_batch().unwrap()).flatten());
-    assert_eq!(Vec::from_iter(all.map(|series| series.id)), Vec::from_iter(expected));
+    assert_eq!(Vec::from_iter(all.map(|series| series.id)), expected);
+}
+
+fn listing(series_max: usize) -> SelectRequest {
+    let request = request(matcher("job", MatchOp::Regex, ".+"), ALL_TIME);
+    SelectRequest { samples: WantedSamples::None, series_max, ..request }
+}
+
+fn remaining_ids(selection: &mut Selection) -> Result<Vec<SeriesId>, SelectError> {
+    let mut ids = Vec::new();
+    while let Some(batch) = selection.next_batch()? {
+        ids.extend(batch.iter().map(|series| series.id));
+    }
+    Ok(ids)
+}
+
+fn sorted_ids(numbers: std::ops::Range<u32>) -> Vec<SeriesId> {
+    let id = |n| SeriesId::compute(&tenant(), &series(n), &mut Vec::new());
+    Vec::from_iter(BTreeSet::from_iter(numbers.map(id)))
+}
+
+#[test]
+fn a_listing_that_stops_early_searches_only_the_first_partition() {
+    let head = head_with(60_000);
+    let (_, work) = work::measure(|| head.select(&listing(usize::MAX), Order::Id).unwrap().next_batch().unwrap());
+    assert!(work.visits < 60_000 / 15, "{work:?}");
+    let ids = remaining_ids(&mut head.select(&listing(usize::MAX), Order::Id).unwrap());
+    assert_eq!(ids.unwrap(), sorted_ids(0..RELATED + 60_000));
+}
+
+#[test]
+fn the_series_limit_counts_all_searches_of_a_listing() {
+    let count = RELATED as usize + 6000;
+    let list = |series_max| remaining_ids(&mut head_with(6000).select(&listing(series_max), Order::Id)?);
+    assert_eq!(list(count).unwrap().len(), count);
+    assert!(matches!(list(count - 1), Err(SelectError::TooManySeries { .. })));
+}
+
+#[test]
+fn a_listing_continues_after_series_got_new_numbers() {
+    let head = head_with(12_000);
+    let kept: Vec<Labels> = (4000..12_000).map(series).collect();
+    apply(&head, 9, &batch_of(&kept.iter().map(|labels| (labels, 2 * HOUR.0, 1.0)).collect::<Vec<_>>()));
+    let mut selection = head.select(&listing(usize::MAX), Order::Id).unwrap();
+    assert_eq!(selection.series_count(), None);
+    assert_eq!([0, 1].map(|_| head.collect_garbage(TimestampMs(HOUR.0))), [0, 4064]);
+    assert_eq!(remaining_ids(&mut selection).unwrap(), sorted_ids(4000..12_000));
 }
 
 #[test]
