@@ -35,6 +35,7 @@ mod reasons;
 mod response;
 mod result;
 mod rules;
+mod selectors;
 mod self_metrics;
 mod senders;
 mod series;

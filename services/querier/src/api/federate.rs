@@ -4,6 +4,7 @@
 //! and the text format omits exponential ones.
 
 use std::borrow::Cow;
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::Router;
@@ -30,11 +31,15 @@ use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::global::RequestView;
 use super::response::{self, ContentEncoding};
+use super::selectors::select_each;
 use super::{Api, held, method_not_allowed};
 
 /// The label that names a target. If a series lacks it, the body has it with an empty value, so that the scraping
 /// server does not add its own.
 const INSTANCE: &str = "instance";
+
+/// Batches that are ready together are decoded in one job, because waking a thread costs more than a small batch.
+const DECODED_BATCHES_MAX: usize = 16;
 
 struct Newest {
     name: String,
@@ -140,15 +145,10 @@ async fn respond(
     accept: &str,
     encoding: ContentEncoding,
 ) -> Result<Response, ApiError> {
-    let now = clock::now();
-    let mut newest = Vec::new();
     let memory = api.reservation(&form.caller);
     let view = RequestView::in_scope(api, form, ViewScope::Federation)?;
     let missing = Missing::new();
-    let cut = view.store().cut();
-    for set in sets {
-        newest.extend(select(api, &view, set, (now, cut), &memory, &missing).await?);
-    }
+    let mut newest = select(api, &view, sets, &memory, &missing).await?;
     view.check_without_warnings(&missing)?;
     let (body, escaping, content_type) = match negotiate_protobuf(accept, Escaping::Underscores) {
         Some(escaping) => {
@@ -174,14 +174,15 @@ async fn respond(
 async fn select(
     api: &Api,
     view: &RequestView,
-    matchers: Vec<Matcher>,
-    (now, cut): (TimestampMs, Option<storage::WriteCut>),
+    sets: Vec<Vec<Matcher>>,
     memory: &Reservation,
     missing: &Missing,
 ) -> Result<Vec<Newest>, ApiError> {
     let mut newest = Vec::new();
+    let now = clock::now();
+    let cut = view.store().cut();
     let range = TimeRange::new(TimestampMs(now.0 - api.options.lookback.0), TimestampMs(now.0 + 1));
-    let mut batches = view.store().select(SelectRequest {
+    let request = |matchers| SelectRequest {
         tenant: view.tenant().clone(),
         range,
         matchers,
@@ -193,17 +194,17 @@ async fn select(
         sources: None,
         narrowed_by: Vec::new(),
         cut,
-    });
-    while let Some(batch) = batches.next().await {
-        let batch = batch?;
-        let decode =
-            move || batch.into_iter().filter_map(|s| newest_of(s, range).transpose()).collect::<Result<Vec<_>, _>>();
+    };
+    let batches = select_each(sets, |matchers| view.store().select(request(matchers)), missing);
+    let mut batches = pin!(batches.ready_chunks(DECODED_BATCHES_MAX));
+    while let Some(ready) = batches.next().await {
+        let series = ready.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten();
+        let decode = move || series.filter_map(|s| newest_of(s, range).transpose()).collect::<Result<Vec<_>, _>>();
         let found = api.compute(decode).await?;
         let found = found.map_err(|e: chunkenc::DecodeError| ApiError::internal(format!("decode chunk: {e}")))?;
         memory.keep(found.iter().map(Newest::bytes).sum())?;
         newest.extend(found);
     }
-    batches.copy_missing(missing);
     Ok(newest)
 }
 

@@ -1,5 +1,7 @@
 //! The endpoints `series`, `labels` and `label/<name>/values`.
 
+use std::pin::pin;
+
 use futures::StreamExt;
 use json::{put_labels, put_text};
 use model::{Labels, Matcher, TimeRange};
@@ -15,6 +17,7 @@ use super::held;
 use super::params;
 use super::query::TRUNCATED;
 use super::response::ApiResult;
+use super::selectors::select_each;
 
 /// A list up to this size in memory is sorted and written on the calling thread.
 const INLINE_LIST_BYTES_MAX: u64 = 256 << 10;
@@ -38,9 +41,7 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     let most = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));
     let truncation = if sets.len() == 1 { Truncation::Any(most) } else { Truncation::First(most) };
     if range.mint < range.maxt {
-        for matchers in sets {
-            select(api, &view, matchers, range, truncation, &mut found, &missing).await?;
-        }
+        select(api, &view, sets, range, truncation, &mut found, &missing).await?;
     }
     let mut warnings = view.check(&missing)?;
     let SelectedSeries { series: mut found, bytes, memory } = found;
@@ -90,13 +91,13 @@ enum Truncation {
 async fn select(
     api: &Api,
     view: &RequestView,
-    matchers: Vec<Matcher>,
+    sets: Vec<Vec<Matcher>>,
     range: TimeRange,
     truncation: Truncation,
     found: &mut SelectedSeries,
     missing: &Missing,
 ) -> Result<(), ApiError> {
-    let mut batches = view.store().select(SelectRequest {
+    let request = |matchers| SelectRequest {
         tenant: view.tenant().clone(),
         range,
         matchers,
@@ -108,7 +109,8 @@ async fn select(
         sources: None,
         narrowed_by: Vec::new(),
         cut: None,
-    });
+    };
+    let mut batches = pin!(select_each(sets, |matchers| view.store().select(request(matchers)), missing));
     while let Some(batch) = batches.next().await {
         for series in batch? {
             found.bytes += held::labels_bytes(&series.labels);
@@ -129,7 +131,6 @@ async fn select(
             Truncation::Any(_) | Truncation::First(_) => {}
         }
     }
-    batches.copy_missing(missing);
     Ok(())
 }
 
