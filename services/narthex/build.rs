@@ -13,9 +13,9 @@ fn main() {
 /// Other profiles name no commit, because each new commit would recompile the binary.
 #[expect(clippy::disallowed_methods, reason = "cargo passes its settings in the environment")]
 fn commit_of_release() -> Option<String> {
-    // `PROFILE` is also "release" in profiles that inherit from it. This folder is PROFILE/build/PACKAGE/out.
+    // `PROFILE` is also "release" in profiles that inherit from it. This folder is below PROFILE/build.
     let folder = std::env::var("OUT_DIR").ok()?;
-    if !Path::new(&folder).ancestors().nth(3)?.ends_with("release") {
+    if !Path::new(&folder).ancestors().find(|folder| folder.ends_with("build"))?.ends_with("release/build") {
         return None;
     }
     // Git appends to this log whenever `HEAD` moves.
