@@ -1,7 +1,7 @@
 //! Blocks that no group has written: whether recent queries need them, and reading them apart from the rest.
 //!
 //! Recent queries, and so most rules, must not depend on stores. They read the list of blocks only if an imported block
-//! reaches into their time. One of them finds that out for all, every few seconds.
+//! reaches into their time. One of them finds that out for all, every [`BLOCK_LIST_SHARED_FOR`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use futures::stream::BoxStream;
 use model::{TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use role_api::{IndexEntry, TenantBlockIndex};
-use storage::{ForeignBlocks, ImportedBlock, ImportedBlocks, Missing, SelectError, SelectRequest, SeriesBatch};
+use storage::{BLOCK_LIST_SHARED_FOR, ForeignBlocks, ImportedBlock, ImportedBlocks, Missing};
+use storage::{SelectError, SelectRequest, SeriesBatch};
 use tokio::time::Instant;
 use ulid::Ulid;
 
@@ -23,11 +24,10 @@ use crate::missing::{MissingData, MissingReason};
 use crate::stores::StoreClients;
 use crate::{Cluster, stream};
 
-/// How long a store's response about recent blocks stays valid.
-const VALID_FOR: Duration = Duration::from_secs(10);
-/// How long queries wait for a store's response about recent blocks. After a timeout, the previous response stays in
-/// use.
+/// How long queries wait for a store's response about recent blocks.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// If no store responds, the previous response stays in use for this long, so that hung stores delay few queries.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of tenants whose recent blocks are remembered.
 const TENANTS_MAX: usize = 16_384;
 
@@ -40,7 +40,7 @@ pub(crate) struct RecentImports {
     /// The end of the newest block that no group has written.
     pub(crate) imported_until: Option<TimestampMs>,
     pub(crate) foreign: Vec<ForeignBlocks>,
-    requested_at: Option<Instant>,
+    valid_until: Option<Instant>,
 }
 
 impl RecentBlocks {
@@ -53,7 +53,8 @@ impl RecentBlocks {
             all.entry(tenant.clone()).or_default().clone()
         };
         let mut recent = of_tenant.lock().await;
-        if recent.requested_at.is_none_or(|requested| requested.elapsed() >= VALID_FOR) {
+        let now = Instant::now();
+        if recent.valid_until.is_none_or(|until| until <= now) {
             let clients = StoreClients::only_up(shared);
             let listing = clients.fresh_index(shared, tenant, TimeRange::new(since, TimestampMs::MAX));
             if let Ok(Some(TenantBlockIndex { entries, foreign, .. })) = tokio::time::timeout(TIMEOUT, listing).await {
@@ -61,8 +62,10 @@ impl RecentBlocks {
                 let imported =
                     entries.iter().filter(|entry| entry.origin.is_none() && entry.range.maxt < TimestampMs::MAX);
                 (recent.imported_until, recent.foreign) = (imported.map(|entry| entry.range.maxt).max(), foreign);
+                recent.valid_until = Some(now + BLOCK_LIST_SHARED_FOR);
+            } else {
+                recent.valid_until = Some(Instant::now() + RETRY_AFTER);
             }
-            recent.requested_at = Some(Instant::now());
         }
         recent.clone()
     }

@@ -62,3 +62,28 @@ async fn a_shared_list_that_has_become_too_old_is_requested_again() {
         tokio::time::sleep(BLOCK_LIST_SHARED_FOR / 2).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn recent_queries_see_an_import_once_its_command_has_waited() {
+    let fake = plain(|_| {});
+    let (cluster, _, _sender) = cluster(&fake, fake.fake_cluster.lock().map());
+    let has_import = async || read(&cluster, request(RECENT)).await.unwrap().0.contains_key(&u128::MAX);
+    assert!(!has_import().await);
+    import(&fake, u128::MAX, span(NOW - HOUR, NOW - HOUR + 1));
+    tokio::time::sleep(BLOCK_LIST_SHARED_FOR).await;
+    assert!(has_import().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hung_stores_delay_one_recent_query_in_ten_seconds() {
+    let fake = plain(|cluster| cluster.stores.values_mut().for_each(|store| store.fault = Fault::NeverResponds));
+    let (cluster, _, _sender) = cluster(&fake, fake.fake_cluster.lock().map());
+    let mut delayed = Vec::new();
+    for _ in 0..5 {
+        let began = tokio::time::Instant::now();
+        read(&cluster, request(RECENT)).await.unwrap();
+        delayed.push(began.elapsed() >= Duration::from_secs(1));
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    }
+    assert_eq!(delayed, [true, false, false, false, true]);
+}
