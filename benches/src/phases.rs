@@ -39,6 +39,7 @@ mod tenants;
 mod window;
 mod writing;
 
+pub(crate) use blocks::BYTES_PER_SAMPLE;
 pub(crate) use churn::MEMORY_GROWTH;
 pub(crate) use cluster::{FAILED_WRITES, FILL_RATE, FILLED, WRITER, WRITER_OF_TWO, homes, overload};
 pub use cluster::{groups, recovery, replicas};

@@ -1,6 +1,6 @@
 //! The tables of the README: Narthex' cost divided by that of each peer.
 
-use crate::phases::{ALL_PANELS, Phase, replicas};
+use crate::phases::{ALL_PANELS, BYTES_PER_SAMPLE, Phase, replicas};
 use crate::report::Report;
 use crate::system::{Kind, System};
 
@@ -8,39 +8,39 @@ use crate::system::{Kind, System};
 pub const PHASES: [Phase; 6] =
     [Phase::Write1, Phase::Query, Phase::Dashboards, Phase::Scrape, Phase::Blocks, Phase::Replicas];
 
-/// A title, and the phase and metric of its figure.
-type Row = (&'static str, Phase, &'static str);
+/// A title, the mode of Narthex, and the phase and metric of its figure.
+type Row = (&'static str, Kind, Phase, &'static str);
 
 /// The only figure of which more is better.
 const WRITE_RATE: &str = "samples per CPU-second";
 
-const OF_PROCESS: [Row; 7] = [
-    ("CPU: remote write", Phase::Write1, WRITE_RATE),
-    ("memory for that", Phase::Write1, "VmRSS per series at the end"),
-    ("CPU: scraping", Phase::Scrape, "CPU per scraped sample"),
-    ("CPU: dashboard panels", Phase::Dashboards, ALL_PANELS),
-    ("latency: 13 kinds of query", Phase::Query, "geometric mean"),
-    ("latency: one series", Phase::Query, "single series"),
-    ("size of long-term storage", Phase::Blocks, "bytes per sample"),
+const OF_PROCESS: [Row; 8] = [
+    ("CPU: remote write", Kind::Narthex, Phase::Write1, WRITE_RATE),
+    ("memory for that", Kind::Narthex, Phase::Write1, "VmRSS per series at the end"),
+    ("CPU: scraping", Kind::Narthex, Phase::Scrape, "CPU per scraped sample"),
+    ("CPU: dashboard panels", Kind::Narthex, Phase::Dashboards, ALL_PANELS),
+    ("latency: 13 kinds of query", Kind::Narthex, Phase::Query, "geometric mean"),
+    ("latency: one series", Kind::Narthex, Phase::Query, "single series"),
+    ("size of long-term storage", Kind::Narthex, Phase::Blocks, BYTES_PER_SAMPLE),
+    ("the same as Parquet", Kind::Parquet, Phase::Blocks, BYTES_PER_SAMPLE),
 ];
 
 const OF_CLUSTER: [Row; 4] = [
-    ("CPU: remote write", Phase::Replicas, replicas::WRITE_CPU),
-    ("memory for that", Phase::Replicas, replicas::MEMORY),
-    ("CPU: aggregating panels", Phase::Replicas, replicas::RANGE_CPU),
-    ("latency: a panel of one series", Phase::Replicas, "median latency: single series, range"),
+    ("CPU: remote write", Kind::Cluster3, Phase::Replicas, replicas::WRITE_CPU),
+    ("memory for that", Kind::Cluster3, Phase::Replicas, replicas::MEMORY),
+    ("CPU: aggregating panels", Kind::Cluster3, Phase::Replicas, replicas::RANGE_CPU),
+    ("latency: a panel of one series", Kind::Cluster3, Phase::Replicas, "median latency: single series, range"),
 ];
 
 /// `found` are the installed systems. Ratios above 1 are bold.
 pub fn tables(report: &Report, found: &[System]) -> String {
-    let of_process = Table { title: "one process", ours: Kind::Narthex, rows: &OF_PROCESS, report, found };
-    let of_cluster = Table { title: "three replicas", ours: Kind::Cluster3, rows: &OF_CLUSTER, report, found };
+    let of_process = Table { title: "one process", rows: &OF_PROCESS, report, found };
+    let of_cluster = Table { title: "three replicas", rows: &OF_CLUSTER, report, found };
     of_process.print(&[Kind::Prometheus, Kind::VictoriaMetrics]) + &of_cluster.print(&[Kind::VictoriaCluster])
 }
 
 struct Table<'a> {
     title: &'static str,
-    ours: Kind,
     rows: &'a [Row],
     report: &'a Report,
     found: &'a [System],
@@ -68,8 +68,8 @@ impl Table<'_> {
         text + "\n"
     }
 
-    fn cell(&self, (_, phase, metric): &Row, peer: Kind) -> String {
-        let ratio = self.report.median_ratio(phase.id(), metric, self.ours, peer);
+    fn cell(&self, (_, ours, phase, metric): &Row, peer: Kind) -> String {
+        let ratio = self.report.median_ratio(phase.id(), metric, *ours, peer);
         match ratio.map(|ratio| if *metric == WRITE_RATE { ratio.recip() } else { ratio }) {
             Some(ratio) if ratio > 1.0 => format!("**{ratio:.2}**"),
             Some(ratio) => format!("{ratio:.2}"),
@@ -95,8 +95,9 @@ mod tests {
         });
         for (system, value) in found.iter().zip([4.0, 1.0]) {
             report.note(0, system, "write1", WRITE_RATE, value, Unit::SamplesPerCpuSecond).unwrap();
-            report.note(0, system, "blocks", "bytes per sample", value, Unit::Bytes).unwrap();
+            report.note(0, system, "blocks", BYTES_PER_SAMPLE, value, Unit::Bytes).unwrap();
         }
+        report.note(0, &found[0].with_kind(Kind::Parquet), "blocks", BYTES_PER_SAMPLE, 0.5, Unit::Bytes).unwrap();
         let text = tables(&report, &found);
         for line in [
             "missing: victoriametrics; set NARTHEX_VICTORIA_METRICS",
@@ -104,6 +105,7 @@ mod tests {
             "| CPU: remote write | 0.25 |",
             "| CPU: scraping | not measured |",
             "| size of long-term storage | **4.00** |",
+            "| the same as Parquet | 0.50 |",
             "missing: victoriametrics-cluster; set NARTHEX_VICTORIA_CLUSTER",
         ] {
             assert!(text.lines().any(|printed| printed == line), "{line} in {text}");

@@ -1,6 +1,7 @@
 //! Bytes per sample in blocks (VictoriaMetrics: merged parts).
 
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -11,6 +12,8 @@ use super::{Bench, History, Phase};
 use crate::machine::folder_bytes;
 use crate::report::{Report, Unit};
 use crate::system::{Kind, Purpose, System};
+
+pub(crate) const BYTES_PER_SAMPLE: &str = "bytes per sample";
 
 /// The maximum time for writing blocks, and the time without changes after which they count as complete.
 const CUT_TIME_MAX: Duration = Duration::from_secs(300);
@@ -40,12 +43,28 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, history: Histo
         }
         steady_blocks(&running.folder.join("storage"), 1, CUT_TIME_MAX)?
     };
+    if system.kind == Kind::Narthex {
+        let parquet = system.with_kind(Kind::Parquet);
+        report.note(run, &parquet, Phase::Blocks.id(), BYTES_PER_SAMPLE, size_as_parquet(&running)?, Unit::Bytes)?;
+    }
     let mut note = |metric, value, unit| report.note(run, system, Phase::Blocks.id(), metric, value, unit);
-    note("bytes per sample", bytes as f64 / samples as f64, Unit::Bytes)?;
+    note(BYTES_PER_SAMPLE, bytes as f64 / samples as f64, Unit::Bytes)?;
     note("share of the samples", samples as f64 / sent.samples as f64, Unit::Number)?;
     let verdict = bench.verify(&running.address, targets, history, 1)?;
     note("series that read back wrong", verdict.mismatches as f64, Unit::Number)?;
     verdict.ensure_equal()
+}
+
+/// The bytes per sample of the same blocks after a conversion.
+fn size_as_parquet(running: &Running<'_>) -> Result<f64> {
+    let converted = running.folder.join("parquet");
+    let mut convert = Command::new(&running.system.binary);
+    convert.args(["tool", "tsdb", "convert", "--format=parquet"]);
+    let output = convert.arg(running.folder.join("storage/bucket")).arg(&converted).output().context("run narthex")?;
+    ensure!(output.status.success(), "convert the blocks: {}", String::from_utf8_lossy(&output.stderr));
+    let (samples, bytes) = blocks_below(&converted)?;
+    ensure!(samples > 0, "no block was converted");
+    Ok(bytes as f64 / samples as f64)
 }
 
 /// Waits until the blocks have at least `least` samples and do not change any more. Returns their samples and bytes.
