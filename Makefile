@@ -39,22 +39,25 @@ run: setup ## build a faster binary and start all roles in one process, with dat
 	@echo
 	$(TARGET)/quick/narthex all --config.file=deploy/config/prometheus.yml --storage.path=data --web.enable-lifecycle --web.enable-remote-write-receiver
 
+# PGO=1 selects the profile-guided build for `build`, `install`, `deb` and `archive`.
+BINARY := $(TARGET)/$(if $(PGO),pgo,release)/narthex
+
 # Only the copy needs the rights of root, so that the build stays the user's. PREFIX and DESTDIR are as usual.
 PREFIX ?= /usr/local
 install: build ## build and install /usr/local/bin/narthex, or PREFIX=… make install
 	@bin="$(DESTDIR)$(PREFIX)/bin"; mkdir -p "$$bin" 2>/dev/null; [ -w "$$bin" ] || sudo=sudo; \
-		$$sudo mkdir -p "$$bin" && $$sudo install -m 755 $(TARGET)/release/narthex "$$bin/narthex" && echo "installed $$bin/narthex"
+		$$sudo mkdir -p "$$bin" && $$sudo install -m 755 $(BINARY) "$$bin/narthex" && echo "installed $$bin/narthex"
 
-build: setup ## build the release binary
+build: setup ## build the release binary; PGO=1 builds a faster one, in over twice the time
 	@tools/build/announce-release.sh
-	cargo build --release -p narthex
-	@tools/build/strip.sh $(TARGET)/release/narthex
+	$(if $(PGO),tools/build/pgo.sh $(TARGET)/pgo,cargo build --release -p narthex)
+	@tools/build/strip.sh $(BINARY)
 
 deb: build ## build a Debian package, for apt install ./narthex_….deb
-	@tools/release/deb.sh $(TARGET)/release/narthex .
+	@tools/release/deb.sh $(BINARY) .
 
 archive: build ## build a tar archive with the binary, man pages and completions
-	@tools/release/archive.sh $(TARGET)/release/narthex .
+	@tools/release/archive.sh $(BINARY) .
 
 # Installs what the build needs, or names what is missing.
 setup:

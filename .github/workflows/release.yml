@@ -32,12 +32,13 @@ jobs:
           - { arch: amd64, runner: ubuntu-24.04 }
           - { arch: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 240
     # The oldest supported libc.
     container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
-      - run: make archive deb
+      - run: rustup component add llvm-tools
+      - run: make archive deb PGO=1
       - uses: actions/upload-artifact@v6
         with:
           name: linux-${{ matrix.arch }}
