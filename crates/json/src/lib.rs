@@ -15,22 +15,23 @@ const WHOLE_MAX: f64 = 1e15;
 /// Writes the name or value of a label, in quotes.
 pub fn put_label_text(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
-    put_escaped(out, text, |b| b < 0x20 || b == b'"' || b == b'\\');
+    put_escaped(out, text, b"\"\\");
     out.push(b'"');
 }
 
 /// Writes any other text, in quotes.
 pub fn put_text(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
-    put_escaped(out, text, |b| b < 0x20 || matches!(b, b'"' | b'\\' | b'<' | b'>' | b'&' | 0xe2));
+    put_escaped(out, text, b"\"\\<>&\xe2");
     out.push(b'"');
 }
 
-/// Escapes the bytes that `special` selects. `e2` is the first byte of U+2028 and U+2029, so these are only escaped if
-/// `special` selects it.
-fn put_escaped(out: &mut Vec<u8>, text: &str, special: impl Fn(u8) -> bool) {
+/// Escapes control characters and the `listed` bytes. `e2` is the first byte of U+2028 and U+2029, so these are only
+/// escaped if it is listed.
+fn put_escaped<const N: usize>(out: &mut Vec<u8>, text: &str, listed: &[u8; N]) {
     let bytes = text.as_bytes();
-    // Without an early exit, this loop compiles to SIMD instructions.
+    // Without `||`, `matches!` and an early exit, the first loop compiles to SIMD instructions.
+    let special = |b: u8| listed.iter().fold(b < 0x20, |any, listed| any | (b == *listed));
     if !bytes.iter().fold(false, |any, b| any | special(*b)) {
         return out.extend_from_slice(bytes);
     }
