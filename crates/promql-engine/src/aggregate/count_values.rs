@@ -40,6 +40,8 @@ impl CountValues {
         if !self.delayed {
             key.apply_name_drop();
         }
+        // Each value copies these labels, so drop those that no group has.
+        let key = Key::new(self.grouper.labels(&Key::new(key.labels)));
         let mut by_value: HashMap<u64, Labels> = HashMap::new();
         for (i, v) in column.values.iter().enumerate() {
             if is_absent(*v) {
