@@ -12,6 +12,7 @@ mod selector;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use hashbrown::HashMap;
 use model::{DurationMs, Labels, LabelsBuilder, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs};
 use promql::ast::{BinaryOp, Cardinality, Expr, ExprKind, Pos, UnaryOp, ValueType};
 use storage::{SampleUse, StepWindows, WantedLabels, WantedSamples};
@@ -149,8 +150,8 @@ struct Planner<'a> {
     /// Time until which Prometheus evaluates the current expression: the requested end, even if the last step lies
     /// before it.
     until: i64,
-    /// Leaves with a restricted range. They cannot be shared.
-    cut_leaves: Vec<usize>,
+    /// The leaves of each [`matcher_set`]. Leaves with a restricted range cannot be shared, and are not listed.
+    shareable_leaves: HashMap<Vec<Matcher>, Vec<usize>>,
     /// Steps of all vectors and scalars planned so far.
     cells: usize,
     /// Scalars computed so far. All are held until the query ends.
@@ -192,7 +193,7 @@ pub(crate) fn plan(
         storage_range: StorageRange::default(),
         moved_ns: 0,
         until: end,
-        cut_leaves: Vec::new(),
+        shareable_leaves: HashMap::new(),
         cells: 0,
         numbers: 0,
         assumes_one_type: false,
@@ -432,19 +433,13 @@ impl Planner<'_> {
         let samples = used.filter(|_| self.params.names_functions).map_or(WantedSamples::All, WantedSamples::For);
         let storage_range = std::mem::take(&mut self.storage_range);
         if storage_range != StorageRange::default() {
-            self.cut_leaves.push(self.leaves.len());
             return self.new_leaf(matchers, storage_range.restrict(range), samples, None);
         }
-        let wanted: BTreeSet<_> = matchers.iter().map(matcher_key).collect();
-        let same = |leaf: &Leaf| {
-            let keys = || leaf.matchers.iter().map(matcher_key);
-            keys().all(|key| wanted.contains(&key))
-                && BTreeSet::from_iter(keys()).len() == wanted.len()
-                && leaf.range.mint <= range.maxt
-                && range.mint <= leaf.range.maxt
-        };
-        let shared = |(at, leaf): (usize, &Leaf)| !self.cut_leaves.contains(&at) && same(leaf);
-        let others = || self.leaves.iter().enumerate().filter(|other| shared(*other));
+        let same_series = self.shareable_leaves.entry(matcher_set(&matchers)).or_default();
+        #[cfg(test)]
+        crate::work::note(|work| work.compared_leaves += same_series.len());
+        let touches = |(_, leaf): &(usize, &Leaf)| leaf.range.mint <= range.maxt && range.mint <= leaf.range.maxt;
+        let others = || same_series.iter().map(|at| (*at, &self.leaves[*at])).filter(touches);
         self.is_split |= others().any(|(_, leaf)| leaf.samples != samples);
         let joined = |known: TimeRange| TimeRange::new(known.mint.min(range.mint), known.maxt.max(range.maxt));
         let length = |range: TimeRange| range.maxt.0.saturating_sub(range.mint.0);
@@ -462,6 +457,7 @@ impl Planner<'_> {
             self.leaf_plans[at].suits_summaries &= suits_summaries;
             return at;
         }
+        same_series.push(self.leaves.len());
         let at = self.new_leaf(matchers, range, samples, windows);
         self.leaf_plans[at].suits_summaries = suits_summaries;
         at
@@ -490,7 +486,8 @@ impl Planner<'_> {
     fn close(&mut self, built: PlannedVector) -> Node {
         match built.kind {
             BuiltKind::Stream(pipeline) => {
-                let known = self.pipelines.iter().position(|known| known.is_same_selector(&pipeline));
+                let mut of_leaf = self.leaf_plans[pipeline.leaf].pipelines.iter().copied();
+                let known = of_leaf.find(|at| self.pipelines[*at].is_same_selector(&pipeline));
                 if let Some(at) = known {
                     self.pipelines[at].uses += 1;
                 }
@@ -595,6 +592,10 @@ fn absent_labels(matchers: &[Matcher]) -> Labels {
     builder.build()
 }
 
-fn matcher_key(matcher: &Matcher) -> (&str, MatchOp, &str) {
-    (matcher.name(), matcher.op(), matcher.value())
+/// Equal for selectors that differ only in the order or the repetition of matchers.
+fn matcher_set(matchers: &[Matcher]) -> Vec<Matcher> {
+    let mut set = matchers.to_vec();
+    set.sort_unstable_by(|a, b| (a.name(), a.op(), a.value()).cmp(&(b.name(), b.op(), b.value())));
+    set.dedup();
+    set
 }

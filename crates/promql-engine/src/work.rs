@@ -8,10 +8,12 @@ pub(crate) struct Work {
     pub(crate) group_keys: u64,
     /// Number of series pairs that an operator was applied to.
     pub(crate) pairs: u64,
+    /// Number of leaves that the planner compared with a selector.
+    pub(crate) compared_leaves: usize,
 }
 
 thread_local! {
-    static DONE: Cell<Work> = const { Cell::new(Work { group_keys: 0, pairs: 0 }) };
+    static DONE: Cell<Work> = const { Cell::new(Work { group_keys: 0, pairs: 0, compared_leaves: 0 }) };
 }
 
 /// Records work of this thread.

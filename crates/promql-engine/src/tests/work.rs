@@ -80,10 +80,10 @@ fn groups_and_matches_are_computed_once_per_series() {
     let series = |metric: &'static str| (0..50).map(move |n| labels(metric, n));
     let storage = FakeStorage::from_series(series("a").chain(series("b")).map(|labels| (labels, samples.clone())));
     for (text, expected) in [
-        ("sum by (group) (a)", Work { group_keys: 50, pairs: 0 }),
-        ("a * on (n) b", Work { group_keys: 100, pairs: 50 }),
-        ("a * on (n) group_left () b", Work { group_keys: 100, pairs: 50 }),
-        ("a and on (n) b", Work { group_keys: 100, pairs: 0 }),
+        ("sum by (group) (a)", Work { group_keys: 50, pairs: 0, compared_leaves: 0 }),
+        ("a * on (n) b", Work { group_keys: 100, pairs: 50, compared_leaves: 0 }),
+        ("a * on (n) group_left () b", Work { group_keys: 100, pairs: 50, compared_leaves: 0 }),
+        ("a and on (n) b", Work { group_keys: 100, pairs: 0, compared_leaves: 0 }),
     ] {
         let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
         for (steps, partition_series) in [(1, None), (10, None), (400, None), (400, Some(20))] {
@@ -135,4 +135,22 @@ fn a_sum_over_a_million_series_holds_groups_times_steps() {
     assert_eq!(groups.len(), 10);
     // Ten groups of sixty steps, the current series, and up to 4,096 values that are kept for sorting.
     assert!(result.stats.held_samples <= 10 * 60 + 60 + 4_096 + 60, "{:?}", result.stats);
+}
+
+/// A balanced sum of this many different selectors.
+fn sum_of_selectors(numbers: std::ops::Range<usize>) -> String {
+    let middle = numbers.start.midpoint(numbers.end);
+    match numbers.len() {
+        1 => format!(r#"m{middle}{{job="a"}}"#),
+        _ => format!("({} + {})", sum_of_selectors(numbers.start..middle), sum_of_selectors(middle..numbers.end)),
+    }
+}
+
+#[test]
+fn planning_compares_a_selector_only_with_those_of_the_same_series() {
+    let text = format!(r#"{} + {{job="a", __name__="m7", job="a"}}"#, sum_of_selectors(0..200));
+    let expr = parse_expr(&text, &ParseOptions::ALL).unwrap();
+    work::take();
+    let planned = crate::plan(&expr, QueryParams::instant(TimestampMs(0))).unwrap();
+    assert_eq!((planned.leaves().len(), work::take().compared_leaves), (200, 1));
 }
