@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cluster::GroupId;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use model::{Exemplar, ExemplarSeries, Labels, Matcher, Metadata, TenantId, TimeRange};
+use model::{Exemplar, ExemplarSeries, Matcher, Metadata, TenantId, TimeRange};
 use replication::live_members;
 use role_api::{Member, RpcFuture};
 use storage::Missing;
@@ -41,18 +41,24 @@ impl Cluster {
     ) -> Vec<ExemplarSeries> {
         let responses =
             self.query_all(&tenant, missing, |member| member.exemplars(tenant.clone(), range, sets.clone())).await;
-        let mut by_series: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
-        for series in responses.into_iter().flatten() {
-            by_series.entry(series.labels).or_default().extend(series.exemplars);
-        }
+        let mut found = Vec::from_iter(responses.into_iter().flatten());
+        // This sort merges the sorted responses.
+        found.sort_by(|a, b| a.labels.cmp(&b.labels));
+        found.dedup_by(|series, kept| {
+            let is_same = series.labels == kept.labels;
+            if is_same {
+                kept.exemplars.append(&mut series.exemplars);
+            }
+            is_same
+        });
         let mut left = EXEMPLARS_MAX;
-        let union = |(labels, exemplars): (Labels, Vec<Exemplar>)| {
+        let union = |ExemplarSeries { labels, exemplars }| {
             let mut exemplars = union(exemplars);
             exemplars.truncate(left);
             left -= exemplars.len();
             (!exemplars.is_empty()).then_some(ExemplarSeries { labels, exemplars })
         };
-        by_series.into_iter().filter_map(union).collect()
+        found.into_iter().filter_map(union).collect()
     }
 
     /// Metadata of metric families by name, each from one of the replicas that respond.

@@ -488,7 +488,7 @@ impl Head {
             series.into_iter().map(|(id, labels)| (id, ExemplarSeries { labels, exemplars: Vec::new() })).collect();
         tenant.exemplars.lock().fill(range, &mut found);
         let mut found = Vec::from_iter(found.into_values().filter(|series| !series.exemplars.is_empty()));
-        found.sort_unstable_by(|a, b| a.labels.cmp(&b.labels));
+        model::sort_by_labels(&mut found, |series| &series.labels);
         found
     }
 
