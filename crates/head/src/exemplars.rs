@@ -62,10 +62,11 @@ impl ExemplarRing {
         self.release(id, &labels, &exemplar);
     }
 
-    /// Removes the exemplars of `series` within `range`.
-    pub(crate) fn remove(&mut self, series: &foldhash::HashSet<SeriesId>, range: model::TimeRange) {
+    /// Removes the exemplars of some series within their ranges.
+    pub(crate) fn remove(&mut self, ranges: &foldhash::HashMap<SeriesId, Vec<model::TimeRange>>) {
         for (id, labels, exemplar) in std::mem::take(&mut self.entries) {
-            if series.contains(&id) && range.contains(exemplar.timestamp.unwrap_or(TimestampMs(0))) {
+            let at = exemplar.timestamp.unwrap_or(TimestampMs(0));
+            if ranges.get(&id).is_some_and(|ranges| ranges.iter().any(|range| range.contains(at))) {
                 self.release(id, &labels, &exemplar);
             } else {
                 self.entries.push_back((id, labels, exemplar));
@@ -131,7 +132,8 @@ mod tests {
             let exemplar = Exemplar { labels: Labels::empty(), value: 1.0, timestamp: Some(TimestampMs(at)) };
             ring.add(SeriesId(id), &Labels::empty(), exemplar, 10);
         }
-        ring.remove(&[1, 2].map(SeriesId).into_iter().collect(), model::TimeRange::new(TimestampMs(0), TimestampMs(5)));
+        let ranges = [(-9, -8), (0, 5)].map(|(mint, maxt)| model::TimeRange::new(TimestampMs(mint), TimestampMs(maxt)));
+        ring.remove(&[1, 2].into_iter().map(|id| (SeriesId(id), ranges.to_vec())).collect());
         assert_eq!(Vec::from_iter(ring.iter().map(|(id, _, e)| (id.0, e.timestamp.unwrap().0))), [(2, 5), (3, 1)]);
         assert_eq!(Vec::from_iter(ring.series().into_iter().map(|(id, _)| id.0)), [2, 3]);
     }

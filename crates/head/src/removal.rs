@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use model::{Matcher, PackedLabels, SeriesId, TenantId, TimeRange, TimestampMs};
+use model::{Labels, Matcher, PackedLabels, SeriesId, TenantId, TimeRange, TimestampMs};
 
 use crate::Head;
 use crate::condition::Condition;
@@ -28,14 +28,15 @@ impl Head {
         })
     }
 
-    /// Removes the exemplars of the matching series within `range`.
-    pub fn remove_exemplars(&self, tenant: &TenantId, matchers: &[Matcher], range: TimeRange) {
+    /// Removes the exemplars of each series within its `deleted` ranges.
+    pub fn remove_exemplars(&self, tenant: &TenantId, deleted: impl Fn(&Labels) -> Vec<TimeRange>) {
         let Some(tenant) = self.tenant(tenant) else { return };
         // Writes need the lock, so the matchers run without it.
-        let mut series = tenant.exemplars.lock().series();
-        series.retain(|(_, labels)| matchers.iter().all(|matcher| matcher.matches_labels(labels)));
-        if !series.is_empty() {
-            tenant.exemplars.lock().remove(&series.into_iter().map(|(id, _)| id).collect(), range);
+        let series = tenant.exemplars.lock().series();
+        let ranges = series.into_iter().map(|(id, labels)| (id, deleted(&labels)));
+        let ranges: foldhash::HashMap<_, _> = ranges.filter(|(_, ranges)| !ranges.is_empty()).collect();
+        if !ranges.is_empty() {
+            tenant.exemplars.lock().remove(&ranges);
         }
     }
 

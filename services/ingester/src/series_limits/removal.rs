@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use deletions::{DeletedRange, Deletions};
+use deletions::{DeletedRange, DeletedSeries, Deletions};
 use model::TimestampMs;
 use replication::Position;
 use tracing::{info, warn};
@@ -77,7 +77,10 @@ impl Ingester {
         self.until_peers_have_the_wal().await?;
         let head = self.head().clone();
         let empty = move || {
-            deleted.iter().for_each(|d| head.remove_exemplars(&d.tenant, &d.matchers, d.range));
+            for tenant in deleted.iter().map(|d| &d.tenant).collect::<HashSet<_>>() {
+                let series: DeletedSeries = deleted.iter().filter(|d| d.tenant == *tenant).collect();
+                head.remove_exemplars(tenant, |labels| series.ranges(labels));
+            }
             deleted.iter().map(|d| head.empty_series(&d.tenant, &d.compiled_matchers(), d.range)).sum::<usize>()
         };
         if tokio::task::spawn_blocking(empty).await.ok()? == 0 {
