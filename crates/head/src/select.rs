@@ -49,10 +49,6 @@ const ADDED_SERIES_MAX: usize = 4096;
 /// A selection with more series records their visible part without the apply lock: see `isolation.rs`.
 pub(crate) const LOCKED_SERIES_MAX: usize = 16_384;
 
-/// A selection without samples searches no further partition once it has this many series, until they are read. Its reader
-/// often has a limit. Smaller selections are searched whole, and so they are cached.
-const SEARCHED_AHEAD: usize = 2048;
-
 /// A list of series, or of label names or values, up to this size is never rejected.
 const LIST_BYTES_FREE: usize = 1 << 20;
 
@@ -301,9 +297,14 @@ impl Head {
         matched: usize,
     ) -> Result<Option<Arc<Matches>>, SelectError> {
         let within_limit = |matches: &Matches| matched + matches.series_count() <= request.series_max;
-        // Each search finds at least as many series as all earlier ones, so a whole selection takes few searches.
+        // The reader of a listing often has a limit.
         let is_lazy = order == Order::Id && request.samples == WantedSamples::None;
-        let enough = is_lazy.then_some(matched.max(SEARCHED_AHEAD));
+        let has_enough = |matches: &Matches| match matched {
+            // Ids are hashes, so the first partitions show whether all series would be too many for the cache.
+            0 => matches.series_count() * partitions.len() > matches::SERIES_MAX * matches.indexes().len(),
+            // Each search doubles the series, so a whole listing takes few searches.
+            _ => matches.series_count() > matched,
+        };
         let key = request.series_key();
         let known = self.known_matches(tenant, &key, bounds);
         if known.as_ref().is_some_and(|known| known.added_until(bounds) == Some(0) && within_limit(known)) {
@@ -313,7 +314,7 @@ impl Head {
         let mut matches = Matches::new(tenant, bounds.len());
         let mut conditions = Condition::all(&request.matchers);
         for (p, bounds) in partitions.iter().zip(bounds) {
-            if enough.is_some_and(|enough| matches.series_count() > enough) {
+            if is_lazy && has_enough(&matches) {
                 return Ok(Some(Arc::new(matches)));
             }
             let found = match earlier.next() {

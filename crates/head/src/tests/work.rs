@@ -137,32 +137,46 @@ fn sorted_ids(numbers: std::ops::Range<u32>) -> Vec<SeriesId> {
     Vec::from_iter(BTreeSet::from_iter(numbers.map(id)))
 }
 
+/// More series than the cache of matches keeps for a selector.
+const UNCACHED: u32 = 72_000;
+
 #[test]
-fn a_listing_that_stops_early_searches_only_the_first_partition() {
-    let head = head_with(60_000);
+fn a_large_listing_searches_partitions_as_it_is_read() {
+    let head = head_with(UNCACHED - RELATED);
+    let list = |request: &SelectRequest| remaining_ids(&mut head.select(request, Order::Id)?);
     let (_, work) = work::measure(|| head.select(&listing(usize::MAX), Order::Id).unwrap().next_batch().unwrap());
-    assert!(work.visits < 60_000 / 15, "{work:?}");
-    let ids = remaining_ids(&mut head.select(&listing(usize::MAX), Order::Id).unwrap());
-    assert_eq!(ids.unwrap(), sorted_ids(0..RELATED + 60_000));
-}
+    assert!(work.visits < UNCACHED as usize / 15, "{work:?}");
 
-#[test]
-fn the_series_limit_counts_all_searches_of_a_listing() {
-    let count = RELATED as usize + 6000;
-    let list = |series_max| remaining_ids(&mut head_with(6000).select(&listing(series_max), Order::Id)?);
-    assert_eq!(list(count).unwrap().len(), count);
-    assert!(matches!(list(count - 1), Err(SelectError::TooManySeries { .. })));
-}
+    let all = sorted_ids(0..UNCACHED);
+    assert_eq!(list(&listing(all.len())).unwrap(), all);
+    assert!(matches!(list(&listing(all.len() - 1)), Err(SelectError::TooManySeries { .. })));
 
-#[test]
-fn a_listing_continues_after_series_got_new_numbers() {
-    let head = head_with(12_000);
+    // Garbage collection gives the series new numbers between two searches.
     let kept: Vec<Labels> = (4000..12_000).map(series).collect();
-    apply(&head, 9, &batch_of(&kept.iter().map(|labels| (labels, 2 * HOUR.0, 1.0)).collect::<Vec<_>>()));
+    apply(&head, 99, &batch_of(&kept.iter().map(|labels| (labels, 2 * HOUR.0, 1.0)).collect::<Vec<_>>()));
     let mut selection = head.select(&listing(usize::MAX), Order::Id).unwrap();
     assert_eq!(selection.series_count(), None);
-    assert_eq!([0, 1].map(|_| head.collect_garbage(TimestampMs(HOUR.0))), [0, 4064]);
+    assert_eq!([0, 1].map(|_| head.collect_garbage(TimestampMs(HOUR.0))), [0, all.len() - kept.len()]);
     assert_eq!(remaining_ids(&mut selection).unwrap(), sorted_ids(4000..12_000));
+}
+
+#[test]
+fn a_large_listing_of_a_shard_has_only_that_shard() {
+    let head = head_with(2 * UNCACHED - RELATED);
+    let shard = Shard { index: 1, count: 2 };
+    let mut selection = head.select(&SelectRequest { shard, ..listing(usize::MAX) }, Order::Id).unwrap();
+    assert_eq!(selection.series_count(), None);
+    let mut expected = sorted_ids(0..2 * UNCACHED);
+    expected.retain(|id| shard.contains(*id));
+    assert_eq!(remaining_ids(&mut selection).unwrap(), expected);
+}
+
+#[test]
+fn a_smaller_listing_is_searched_whole_and_cached() {
+    let head = head_with(6000);
+    let list = || work::measure(|| head.select(&listing(usize::MAX), Order::Id).unwrap().series_count());
+    assert_eq!(list().0, Some(6064));
+    assert_eq!(list().1.visits, 0);
 }
 
 #[test]
