@@ -26,7 +26,7 @@ use crate::{Cluster, stream};
 
 /// How long queries wait for a store's response about recent blocks.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// If no store responds, the previous response stays in use for this long, so that hung stores delay few queries.
+/// After that timeout, the previous response stays in use for this long, so that hung stores delay few queries.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of tenants whose recent blocks are remembered.
 const TENANTS_MAX: usize = 16_384;
@@ -57,14 +57,14 @@ impl RecentBlocks {
         if recent.valid_until.is_none_or(|until| until <= now) {
             let clients = StoreClients::only_up(shared);
             let listing = clients.fresh_index(shared, tenant, TimeRange::new(since, TimestampMs::MAX));
-            if let Ok(Some(TenantBlockIndex { entries, foreign, .. })) = tokio::time::timeout(TIMEOUT, listing).await {
+            let response = tokio::time::timeout(TIMEOUT, listing).await;
+            recent.valid_until =
+                Some(now + if response.is_ok() { BLOCK_LIST_SHARED_FOR } else { TIMEOUT + RETRY_AFTER });
+            if let Ok(Some(TenantBlockIndex { entries, foreign, .. })) = response {
                 // An entry whose `meta.json` cannot be read spans all time.
                 let imported =
                     entries.iter().filter(|entry| entry.origin.is_none() && entry.range.maxt < TimestampMs::MAX);
                 (recent.imported_until, recent.foreign) = (imported.map(|entry| entry.range.maxt).max(), foreign);
-                recent.valid_until = Some(now + BLOCK_LIST_SHARED_FOR);
-            } else {
-                recent.valid_until = Some(Instant::now() + RETRY_AFTER);
             }
         }
         recent.clone()

@@ -65,13 +65,18 @@ async fn a_shared_list_that_has_become_too_old_is_requested_again() {
 
 #[tokio::test(start_paused = true)]
 async fn recent_queries_see_an_import_once_its_command_has_waited() {
-    let fake = plain(|_| {});
-    let (cluster, _, _sender) = cluster(&fake, fake.fake_cluster.lock().map());
-    let has_import = async || read(&cluster, request(RECENT)).await.unwrap().0.contains_key(&u128::MAX);
-    assert!(!has_import().await);
-    import(&fake, u128::MAX, span(NOW - HOUR, NOW - HOUR + 1));
-    tokio::time::sleep(BLOCK_LIST_SHARED_FOR).await;
-    assert!(has_import().await);
+    for fault_before in [Fault::None, Fault::Fails] {
+        let fake = plain(|_| {});
+        let set_stores = |fault| fake.fake_cluster.lock().stores.values_mut().for_each(|store| store.fault = fault);
+        let (cluster, _, _sender) = cluster(&fake, fake.fake_cluster.lock().map());
+        let has_import = async || read(&cluster, request(RECENT)).await.unwrap().0.contains_key(&u128::MAX);
+        set_stores(fault_before);
+        assert!(!has_import().await);
+        set_stores(Fault::None);
+        import(&fake, u128::MAX, span(NOW - HOUR, NOW - HOUR + 1));
+        tokio::time::sleep(BLOCK_LIST_SHARED_FOR).await;
+        assert!(has_import().await);
+    }
 }
 
 #[tokio::test(start_paused = true)]
