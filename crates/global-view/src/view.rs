@@ -117,6 +117,11 @@ impl GlobalView {
         }
     }
 
+    /// Whether a selection of this tenant may hold all its series in memory before it returns the first.
+    pub fn may_collect(&self, tenant: &TenantId) -> bool {
+        !self.sources(tenant).is_empty() || !self.replica_labels(tenant).is_empty()
+    }
+
     fn replica_labels(&self, tenant: &TenantId) -> Vec<String> {
         match self.scope {
             ViewScope::Query | ViewScope::Federation => self.external.replica_labels.for_tenant(tenant),

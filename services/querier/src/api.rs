@@ -188,6 +188,8 @@ pub struct Api {
     counting: FairSemaphore,
     /// A permit for each client of `notifications/live`.
     subscribers: Arc<Semaphore>,
+    /// A permit for each `match[]` that a request reads beside its first.
+    further_selectors: Semaphore,
 }
 
 type Endpoint = for<'a> fn(&'a Api, &'a Form) -> BoxFuture<'a, ApiResult>;
@@ -286,6 +288,7 @@ impl Api {
             queries: Arc::new(queries::QueryTracker::new(tenants.clone(), slow_log)),
             counting: FairSemaphore::new(1, tenants),
             subscribers: Arc::new(Semaphore::new(live_notifications::SUBSCRIBERS_MAX)),
+            further_selectors: Semaphore::new(selectors::FURTHER_SELECTORS_MAX),
         }
     }
 

@@ -195,7 +195,7 @@ async fn select(
         narrowed_by: Vec::new(),
         cut,
     };
-    let batches = select_each(sets, |matchers| view.store().select(request(matchers)), missing);
+    let batches = select_each(api, view, sets.into_iter().map(request), missing);
     let mut batches = pin!(batches.ready_chunks(DECODED_BATCHES_MAX));
     while let Some(ready) = batches.next().await {
         let series = ready.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten();

@@ -53,6 +53,11 @@ impl RequestView {
         self.caller.account()
     }
 
+    /// Whether each selector is one stream of the cluster's own series.
+    pub(crate) fn is_direct(&self) -> bool {
+        !self.caller.is_cross_tenant() && !self.global.may_collect(self.tenant())
+    }
+
     pub(crate) fn evaluator(&self, own: &Evaluator) -> Evaluator {
         across::evaluator(&self.caller, own.over(self.store.clone()))
     }

@@ -110,7 +110,7 @@ async fn select(
         narrowed_by: Vec::new(),
         cut: None,
     };
-    let mut batches = pin!(select_each(sets, |matchers| view.store().select(request(matchers)), missing));
+    let mut batches = pin!(select_each(api, view, sets.into_iter().map(request), missing));
     while let Some(batch) = batches.next().await {
         for series in batch? {
             found.bytes += held::labels_bytes(&series.labels);
