@@ -40,7 +40,8 @@ run: setup ## build a faster binary and start all roles in one process, with dat
 	$(TARGET)/quick/narthex all --config.file=deploy/config/prometheus.yml --storage.path=data --web.enable-lifecycle --web.enable-remote-write-receiver
 
 # PGO=1 selects the profile-guided build for `build`, `install`, `deb` and `archive`.
-BINARY := $(TARGET)/$(if $(PGO),pgo,release)/narthex
+IS_PGO := $(filter 1,$(PGO))
+BINARY := $(TARGET)/$(if $(IS_PGO),pgo,release)/narthex
 
 # Only the copy needs the rights of root, so that the build stays the user's. PREFIX and DESTDIR are as usual.
 PREFIX ?= /usr/local
@@ -50,7 +51,7 @@ install: build ## build and install /usr/local/bin/narthex, or PREFIX=… make i
 
 build: setup ## build the release binary; PGO=1 builds a faster one, in over twice the time
 	@tools/build/announce-release.sh
-	$(if $(PGO),tools/build/pgo.sh $(TARGET)/pgo,cargo build --release -p narthex)
+	$(if $(IS_PGO),tools/build/pgo.sh $(TARGET)/pgo,cargo build --release -p narthex)
 	@tools/build/strip.sh $(BINARY)
 
 deb: build ## build a Debian package, for apt install ./narthex_….deb
