@@ -38,9 +38,9 @@ impl MetricFamilies {
         self.is_written = false;
     }
 
-    /// All families of the last bodies, by name.
-    pub(crate) fn list(&self, cache: &ScrapeCache<KnownLine>) -> BTreeMap<String, Metadata> {
-        self.format.map(|format| read(cache, format)).unwrap_or_default()
+    /// The `wanted` family of the last bodies, or all, by name.
+    pub(crate) fn list(&self, cache: &ScrapeCache<KnownLine>, wanted: Option<&str>) -> BTreeMap<String, Metadata> {
+        self.format.map(|format| read(cache, format, wanted)).unwrap_or_default()
     }
 
     /// The families whose metadata has changed since it was written.
@@ -51,7 +51,7 @@ impl MetricFamilies {
     ) -> Vec<(String, Metadata)> {
         self.format = Some(format);
         self.is_written = true;
-        let all = read(cache, format);
+        let all = read(cache, format, None);
         self.count = all.len();
         if self.written.len() > 2 * all.len() + 16 {
             // Most of these hashes are of outdated metadata.
@@ -62,22 +62,23 @@ impl MetricFamilies {
     }
 }
 
-fn read(cache: &ScrapeCache<KnownLine>, format: ExpositionFormat) -> BTreeMap<String, Metadata> {
+fn read(cache: &ScrapeCache<KnownLine>, format: ExpositionFormat, wanted: Option<&str>) -> BTreeMap<String, Metadata> {
+    let is_wanted = |family: &[u8]| wanted.is_none_or(|wanted| wanted.as_bytes() == family);
     let mut families: BTreeMap<String, Metadata> = BTreeMap::new();
     for line in cache.metadata_lines() {
         let mut parser = Parser::new(format, line);
         let name = |family: &[u8]| String::from_utf8_lossy(family).into_owned();
         match parser.next() {
-            Ok(Some(Entry::Type { family, metric_type })) => {
+            Ok(Some(Entry::Type { family, metric_type })) if is_wanted(family) => {
                 families.entry(name(family)).or_default().metric_type = metric_type;
             }
-            Ok(Some(Entry::Help { family, text })) => {
+            Ok(Some(Entry::Help { family, text })) if is_wanted(family) => {
                 families.entry(name(family)).or_default().help = text.into_owned();
             }
-            Ok(Some(Entry::Unit { family, unit })) => {
+            Ok(Some(Entry::Unit { family, unit })) if is_wanted(family) => {
                 families.entry(name(family)).or_default().unit = String::from_utf8_lossy(unit).into_owned();
             }
-            Ok(Some(Entry::Series(_) | Entry::Comment(_)) | None) | Err(_) => {}
+            Ok(_) | Err(_) => {}
         }
     }
     families

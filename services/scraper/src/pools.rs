@@ -104,8 +104,7 @@ impl Pools {
         let loops = self.read(tenants, |pool| Vec::from_iter(pool.scrape_loops().cloned())).into_iter().flatten();
         loops.filter(|one| matchers.iter().all(|matcher| matcher.matches_labels(&one.target.labels))).map(move |one| {
             let memory = one.memory.lock();
-            let all = memory.families.list(&memory.cache).into_iter();
-            let selected = all.filter(|(name, _)| family.is_none_or(|family| family == name));
+            let selected = memory.families.list(&memory.cache, family).into_iter();
             let entry = |(family, metadata)| TargetMetadata { target: one.target.labels.clone(), family, metadata };
             selected.map(entry).collect()
         })
