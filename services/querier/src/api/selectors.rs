@@ -39,7 +39,6 @@ fn interleave<'a>(
         loop {
             // Only selections that begin together share a call.
             if running.is_empty() {
-                held.clear();
                 let wanted = waiting.len().min(CONCURRENT_SELECTORS_MAX);
                 held.extend((1..wanted).map_while(|_| permits?.try_acquire().ok()));
                 running.extend(waiting.by_ref().take(1 + held.len()));
@@ -50,6 +49,7 @@ fn interleave<'a>(
                 running.push(selection.into_future());
                 return Some((batch, (waiting, running, held)));
             }
+            held.pop();
         }
     })
 }
@@ -88,6 +88,16 @@ mod tests {
             assert_eq!((batches, began.elapsed()), (2 * count, round_trips * ROUND_TRIP), "{count}");
             assert_eq!(missing.to_vec().len(), count);
         }
+    }
+
+    #[tokio::test]
+    async fn a_selection_that_ends_frees_a_permit() {
+        let selection = |number: usize| Selection::from(stream::repeat(Ok(Vec::new())).take(number / 15 * 99).boxed());
+        let permits = Semaphore::new(15);
+        let missing = Missing::new();
+        let mut request = interleave((0..16).map(selection), Some(&permits), &missing).boxed();
+        assert!(request.next().await.is_some());
+        assert_eq!(permits.available_permits(), 15);
     }
 
     #[tokio::test]

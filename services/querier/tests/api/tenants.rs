@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::global_view::{ExternalSources, ReplicaLabels};
 use axum::body::Body;
 use axum::http::Request;
 use axum::{Extension, Router};
@@ -702,4 +703,27 @@ async fn queries_and_remote_reads_share_the_concurrency_of_their_tenant() {
     gate.add_permits(1000);
     assert_eq!(get(&router, "a", "query?query=x").await["status"], "success");
     assert_eq!(read.await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn selectors_are_read_together_unless_each_reads_several_tenants_or_collects_its_series() {
+    let begun = async |tenants: &'static str, route: &'static str, replica_labels: &[&str]| {
+        let stores = Arc::new(Stores { gate: Some(Arc::new(Semaphore::new(0))), ..Stores::default() });
+        let common = replica_labels.iter().map(ToString::to_string).collect();
+        let replica_labels = ReplicaLabels { common, ..ReplicaLabels::default() };
+        let external = Arc::new(ExternalSources { replica_labels, ..ExternalSources::default() });
+        let router = api(&stores, evaluator(&stores, 4), ApiOptions { external, ..ApiOptions::default() }).router();
+        let selectors = String::from_iter((0..8).map(|number| format!("match[]=m{number}&")));
+        let request = Request::get(format!("{route}?{selectors}")).body(Body::empty()).unwrap();
+        tokio::spawn(async move { send(&router, tenants, request).await });
+        while stores.selected.lock().is_empty() {
+            tokio::task::yield_now().await;
+        }
+        stores.selected.lock().len()
+    };
+    for route in ["/api/v1/series", "/federate"] {
+        assert_eq!(begun("a", route, &[]).await, 8, "{route}");
+        assert_eq!(begun("a|b", route, &[]).await, 2, "{route}");
+        assert_eq!(begun("a", route, &["replica"]).await, 1, "{route}");
+    }
 }
