@@ -80,6 +80,7 @@ async fn limits(State(uploads): Shared, caller: Caller) -> Response {
             "block_bytes_max": uploads.options.bytes_max,
             "parquet": format_max.is_parquet(),
             "block_version_max": format_max.version(),
+            "spreads_within_ms": uploads.options.spreads_within.as_millis() as u64,
         })
     });
     uploads.respond(&caller, limits)

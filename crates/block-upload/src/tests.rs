@@ -65,6 +65,7 @@ impl Harness {
                 }),
                 bytes_max: BYTES_MAX,
                 memory_bytes_max: 1 << 30,
+                spreads_within: std::time::Duration::ZERO,
                 clock: Arc::new(move || TimestampMs(clock.load(Ordering::Relaxed))),
                 stopped: watch::channel(false).1,
             };

@@ -59,6 +59,8 @@ pub struct Options {
     pub bytes_max: u64,
     /// Memory limit for verifying a block.
     pub memory_bytes_max: u64,
+    /// How long all queriers take to learn of a block that one of them has read.
+    pub spreads_within: Duration,
     pub clock: Clock,
     pub stopped: watch::Receiver<bool>,
 }

@@ -79,6 +79,15 @@ impl BlocksByTenant {
         Some(tenant)
     }
 
+    /// For each tenant, the block with the latest end among those that match.
+    pub fn newest(&self, matches: impl Fn(&BlockMeta) -> bool) -> impl Iterator<Item = &Arc<BlockMeta>> {
+        self.tenants.values().filter_map(move |blocks| {
+            let readable = blocks.readable.values().rfind(|meta| matches(meta));
+            let unreadable = blocks.unreadable.values().filter(|meta| matches(meta));
+            readable.into_iter().chain(unreadable).max_by_key(|meta| meta.max_time)
+        })
+    }
+
     /// All readable blocks of a tenant, superseded ones included.
     pub fn readable(&self, tenant: &str) -> impl Iterator<Item = &Arc<BlockMeta>> {
         self.tenants.get(tenant).into_iter().flat_map(|blocks| blocks.readable.values())

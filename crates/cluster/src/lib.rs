@@ -25,6 +25,7 @@ mod handover;
 mod hole;
 mod homes;
 mod identity;
+mod import_ends;
 mod leases;
 mod map;
 mod map_codec;
@@ -59,6 +60,7 @@ pub use homes::{Home, HomePlanner, HomeStep, Homes, HomesBlocked, HomesReport};
 pub use identity::{
     Address, ClusterId, Incarnation, NodeId, Replica, Role, Roles, Zone, is_loopback, names, split_port,
 };
+pub use import_ends::ImportEnds;
 pub use leases::{HeartbeatOutcome, JoinRejection, JoiningNode, LeaseTimes, Leases};
 pub use map::{ClusterMap, GroupDrain, MapVersion, Node, NodeState, Ownership, owner};
 pub use moves::{ClosedRanges, MovedPartitions, MovesBlocked, moves, next_forgotten, next_move, planned_gains};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cluster::{
-    Address, COMMAND_BYTES_MAX, ClusterCommand, Drain, Features, GroupId, HeartbeatOutcome, MapVersion, NodeBinary,
-    NodeId, NodeState, RecoveryMode, Replica, Role, TenantsReport,
+    Address, COMMAND_BYTES_MAX, ClusterCommand, Drain, Features, GroupId, HeartbeatOutcome, ImportEnds, MapVersion,
+    NodeBinary, NodeId, NodeState, RecoveryMode, Replica, Role, TenantsReport,
 };
 use health::ProblemRegistry;
 use membership::wire::{self, RequestSender};
@@ -42,6 +42,7 @@ pub(crate) struct Control {
     clocks: NodeClocks,
     health: ProblemRegistry,
     problems: ProblemReports,
+    import_ends: ImportEnds,
     tenants_files: Arc<TenantsFiles>,
     redirects: Arc<Redirects>,
     reset: Arc<Reset>,
@@ -74,6 +75,7 @@ impl Control {
             tenants_files: TenantsFiles::reporting_to(&health),
             health,
             problems: ProblemReports::default(),
+            import_ends: ImportEnds::default(),
             redirects,
             reset,
         })
@@ -190,7 +192,7 @@ impl ControlPlane for Control {
             self.leader.on_ingester_status(&replica, ingester.unwrap_or_default());
         }
         self.leader.join(&joining).await.map_err(|why| rejection_status(&joining.node, &why))?;
-        Ok(Response::new(JoinReply { map_version: self.map_version() }))
+        Ok(Response::new(JoinReply { map_version: self.map_version(), import_ends: self.import_ends.to_message() }))
     }
 
     async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> Result<Response<HeartbeatReply>, Status> {
@@ -227,6 +229,7 @@ impl ControlPlane for Control {
             self.problems.record_work(&sender.replica.node, request.work);
             self.leader.with_loads(|loads| loads.on_report(&sender.replica.node, &request.load));
             self.leader.on_sources(&sender.replica.node, request.reads_other_systems);
+            self.import_ends.merge(request.import_ends);
             let wanted = Features::from_bits(request.wanted_features);
             self.leader.on_demand(&sender.replica.node, wanted);
             self.tenants_files
@@ -244,6 +247,7 @@ impl ControlPlane for Control {
             standby,
             tenants_files: Some(self.tenants_files.reply(&map)),
             summaries: self.problems.summaries(&map),
+            import_ends: self.import_ends.to_message(),
             raft_members: Some(proto::v1::RaftMembers {
                 leader: self.node.peer().name,
                 voters: self.node.metrics().voters.into_iter().map(|voter| voter.name).collect(),

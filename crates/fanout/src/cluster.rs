@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use cluster::{ClusterMap, Group, GroupId, MapVersion, NodeId, NodeState, Replica as ReplicaId, Ring};
+use cluster::{ClusterMap, Group, GroupId, ImportEnds, MapVersion, NodeId, NodeState, Replica as ReplicaId, Ring};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{Clock, DurationMs, TenantId, TimeRange, TimestampMs};
@@ -122,6 +122,7 @@ pub(crate) struct FanoutState {
     /// Counts divided selections, to spread their tasks evenly over the replicas of a group.
     pub(crate) task_turn: AtomicUsize,
     pub(crate) recent_blocks: RecentBlocks,
+    pub(crate) import_ends: OnceLock<ImportEnds>,
     pub(crate) block_lists: SharedBlockLists,
     pub(crate) small: SmallSelections,
     /// Blocks that groups have written. Reads without a listing get them from manifests.
@@ -162,6 +163,7 @@ impl Cluster {
             outlines: KnownOutlines::default(),
             task_turn: AtomicUsize::new(0),
             recent_blocks,
+            import_ends: OnceLock::new(),
             block_lists: SharedBlockLists::default(),
             small: SmallSelections::new(),
             seen_written: SeenBlocks::default(),
@@ -173,6 +175,11 @@ impl Cluster {
     /// Makes reads prefer the replica in the zone of `own`, among equally healthy and fast replicas.
     pub fn prefer_zone_of(&self, own: NodeId) {
         self.shared.prefers_zone_of.get_or_init(|| own);
+    }
+
+    /// Tells reads which recent samples they lack while no store responds.
+    pub fn follow_imports(&self, ends: ImportEnds) {
+        self.shared.import_ends.get_or_init(|| ends);
     }
 
     pub(crate) fn shared(&self) -> &Arc<FanoutState> {

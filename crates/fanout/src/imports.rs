@@ -1,7 +1,8 @@
 //! Blocks that no group has written: whether recent queries need them, and reading them apart from the rest.
 //!
 //! Recent queries, and so most rules, must not depend on stores. They read the list of blocks only if an imported block
-//! reaches into their time. One of them finds that out for all, every [`BLOCK_LIST_SHARED_FOR`].
+//! reaches into their time. One of them finds that out for all, every [`BLOCK_LIST_SHARED_FOR`]. What stores have reported
+//! through heartbeats ([`cluster::ImportEnds`]) counts too, because it outlasts them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,7 +68,8 @@ impl RecentBlocks {
                 (recent.imported_until, recent.foreign) = (imported.map(|entry| entry.range.maxt).max(), foreign);
             }
         }
-        recent.clone()
+        let reported = shared.import_ends.get().and_then(|ends| ends.of(tenant));
+        RecentImports { imported_until: recent.imported_until.max(reported), ..recent.clone() }
     }
 }
 

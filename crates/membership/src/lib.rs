@@ -35,8 +35,8 @@ pub use held::{AdoptError, HeldMap, MapSource};
 pub use map_file::{MapFile, MapFileError};
 pub use pairs::{decode_pair_reports, encode_pairs_reply};
 pub use presence::{
-    AWAITS_FEATURES, JoinState, NodeIdentity, NodeSummaries, Presence, Reporter, RoleStatus, StatusSource,
-    TenantsSource,
+    AWAITS_FEATURES, JoinState, NEWS_SPREAD_WITHIN, NodeIdentity, NodeSummaries, Presence, Reporter, RoleStatus,
+    StatusSource, TenantsSource,
 };
 pub use problems::{
     ProblemReports, decode_problems, encode_problems, flags_notice, flags_problem, groups_without_quorum,

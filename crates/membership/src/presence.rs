@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::{
-    ClusterCommand, Features, JoiningNode, NodeId, OLDEST_PEER_VERSION, Replica, Role, Roles, RuleGroupId, TenantsNews,
-    TenantsReporter, Zone,
+    ClusterCommand, Features, ImportEnds, JoiningNode, NodeId, OLDEST_PEER_VERSION, Replica, Role, Roles, RuleGroupId,
+    TenantsNews, TenantsReporter, Zone,
 };
 use futures::future::BoxFuture;
 use process::task;
@@ -25,6 +25,8 @@ use crate::wire::{self, RequestSender};
 
 /// A lease is longer than three intervals, so one heartbeat may be lost.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+/// How long a report of one node takes to reach the others: a heartbeat to the leader, one from it, and their round trips.
+pub const NEWS_SPREAD_WITHIN: Duration = Duration::from_secs(2 * HEARTBEAT_INTERVAL.as_secs() + 2);
 /// Pause between attempts to join, and after a failed heartbeat.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of one call. The next attempt follows anyway.
@@ -144,6 +146,8 @@ pub struct RoleStatus {
     pub load: BTreeMap<process::LimitedResource, f64>,
     /// `None` if the node runs neither queries nor rules.
     pub reads_other_systems: Option<bool>,
+    /// Replies add to it.
+    pub import_ends: ImportEnds,
     /// A stalled node sends no heartbeat, so that its work moves. See [`process::StallDetector`].
     pub is_stalled: bool,
 }
@@ -403,6 +407,7 @@ async fn join(
         match tokio::time::timeout(CALL_TIMEOUT, try_join(identity, kind, caller, status)).await {
             Ok(Ok(reply)) => {
                 tracing::info!(node = %identity.joining.node, map_version = reply.map_version, "joined the cluster");
+                status().import_ends.merge(reply.import_ends);
                 publish.send_replace(JoinState::Joined);
                 return;
             }
@@ -492,6 +497,7 @@ async fn heartbeat(
             work,
             load,
             reads_other_systems,
+            import_ends,
             is_stalled,
         } = status();
         if is_stalled {
@@ -519,6 +525,7 @@ async fn heartbeat(
             work: Some(problems::work::clipped(work)),
             load: load.into_iter().map(|(limit, share)| (limit.as_str().to_owned(), share)).collect(),
             reads_other_systems,
+            import_ends: import_ends.to_message(),
         };
         let reply = caller.call_within(RESPONSE_TIMEOUT, SlowLeader::KeepOpen, |mut client| {
             let request = request.clone();
@@ -537,6 +544,7 @@ async fn heartbeat(
             )),
             Ok(Ok(reply)) => {
                 news.clock.on_reply(reply.clocks, sent);
+                import_ends.merge(reply.import_ends);
                 news.upgrade.send_replace(reply.upgrade);
                 news.replication.send_replace(reply.replication);
                 news.compactors.send_replace(reply.compactors);

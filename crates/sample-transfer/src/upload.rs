@@ -39,6 +39,8 @@ pub struct UploadLimits {
     pub retention_bytes: Option<u64>,
     /// The newest format that the server accepts.
     pub format_max: Format,
+    /// How long all queriers take to learn of a block that one of them has read.
+    pub spreads_within: Duration,
 }
 
 /// The data loss through retention that uploads accept. Without this consent, a server rejects uploads that would cause
@@ -74,6 +76,9 @@ pub fn upload_limits(connection: &Connection) -> Result<UploadLimits, Error> {
         retention_min: limits["retention_min_ms"].as_i64().or(limits["retention_ms"].as_i64()).map(DurationMs),
         retention_bytes: limits["retention_bytes"].as_u64(),
         format_max: format_max.unwrap_or_default(),
+        spreads_within: limits["spreads_within_ms"]
+            .as_u64()
+            .map_or(storage::BLOCK_LIST_SHARED_FOR, Duration::from_millis),
     })
 }
 

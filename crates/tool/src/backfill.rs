@@ -185,7 +185,8 @@ impl OnlineBackfill {
             progress.advance(1, 1);
         }
         if !probes.is_empty() {
-            std::thread::sleep(storage::BLOCK_LIST_SHARED_FOR);
+            let limits = sample_transfer::with_retries(&progress, || sample_transfer::upload_limits(server))?;
+            std::thread::sleep(limits.spreads_within);
         }
         Ok(())
     }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use block::{Block, BlockMeta, BlockSource, ReadCache, ReadError};
 use bucket::{
     BlockReaders, Bucket, BucketFollower, BucketTenancy, ManifestBlock, OtherDeletions, belongs, foreign_labels,
-    imported_block, is_downsampled, is_transient,
+    imported_block, is_downsampled, is_transient, tenant_of,
 };
-use cluster::GroupId;
+use cluster::{GroupId, ImportEnds};
 use futures::StreamExt;
-use model::{TenantId, TimeRange, TimestampMs};
+use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use role_api::{IndexEntry, TenantBlockIndex};
 use tokio::time::Instant;
@@ -32,6 +32,9 @@ const OPENING_MAX: usize = 64;
 
 /// Locks that prevent two tasks from opening the same block. Far more than blocks are opened at the same time.
 const OPENING_LOCKS: usize = 1024;
+
+/// [`ImportEnds`] never shrink, so a block with a wrong date must not put an end far into the future.
+const IMPORT_AHEAD_MAX: DurationMs = DurationMs::hours(3);
 
 /// The id of the cluster as in manifests and blocks, once it is known.
 pub(crate) type ClusterName = Arc<dyn Fn() -> Option<String> + Send + Sync>;
@@ -243,6 +246,15 @@ impl Catalog {
         entries.sort_unstable_by_key(|entry| entry.block);
         imported.sort_unstable_by_key(|imported| imported.block);
         Some(TenantBlockIndex { entries, age, imported, foreign: known.foreign.missing_for(tenant, range, tenancy) })
+    }
+
+    /// Records the end of each tenant's newest block that no group has written.
+    pub(crate) fn record_imports(&self, ends: &ImportEnds, now: TimestampMs) {
+        let Some(cluster) = (self.cluster)() else { return };
+        let is_imported = |meta: &BlockMeta| origin(meta, &cluster).is_none() && !foreign_labels(meta);
+        for meta in self.known.lock().by_tenant().newest(is_imported) {
+            ends.record(tenant_of(meta), meta.range().maxt.min(now + IMPORT_AHEAD_MAX));
+        }
     }
 
     /// Whether the last listing had each of these blocks, or a compacted block that contains it.

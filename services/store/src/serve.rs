@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use block::{Block, ReadError};
 use bucket::{BlockReaders, Bucket, Manifest, OnFailure, merged, read_labels, stream_blocks};
-use cluster::ClusterMap;
+use cluster::{ClusterMap, ImportEnds};
 use futures::FutureExt;
-use model::{TenantId, TimeRange, TimestampMs};
+use model::{Clock, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use replication::manifest::BlockName;
 use role_api::{
@@ -124,8 +124,8 @@ impl BlockStore {
         self.0.catalog.refresh().await
     }
 
-    /// Refreshes the listing at intervals, until the future is dropped.
-    pub async fn run(&self, mut map: watch::Receiver<Arc<ClusterMap>>) {
+    /// Refreshes the listing at intervals, until the future is dropped. Records imported blocks in `import_ends`.
+    pub async fn run(&self, mut map: watch::Receiver<Arc<ClusterMap>>, import_ends: ImportEnds, clock: Clock) {
         let mut ticks = tokio::time::interval(self.0.limits.refresh_every);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut failing = false;
@@ -155,6 +155,7 @@ impl BlockStore {
                 }
                 Err(_) => {}
             }
+            self.0.catalog.record_imports(&import_ends, clock());
         }
     }
 

@@ -255,6 +255,42 @@ fn samples_that_a_prometheus_got_out_of_order_are_found_without_a_start() -> Res
 }
 
 #[test]
+fn recent_imports_are_reported_missing_while_no_store_runs() -> Result<()> {
+    let tool = Tool::new()?;
+    let mut cluster = Cluster::with_replication_factor(&tool.path("cluster"), 1)?;
+    let store = cluster.add("store", "z1")?;
+    let compactor = cluster.add("compactor", "z1")?;
+    let other = cluster.add("querier", "z1")?;
+    cluster.flag(&compactor, "--web.enable-block-upload".to_owned());
+    cluster.start_all()?;
+    cluster.until_number("querier-1", "absent(m)", 1.0)?;
+    cluster.until_number(&other, "absent(m)", 1.0)?;
+    fs::write(tool.path("in.om"), format!("m 1 {}\n# EOF\n", now_ms() / 1000 - 600))?;
+    let urls = format!("--compactor-url={} --url={}", cluster.http(&compactor), cluster.http("querier-1"));
+    tool.check(&format!("import {urls} --from=in.om"), 0, &["1 samples imported"])?;
+    cluster.kill(&store)?;
+
+    let status = |cluster: &Cluster, range: &str| {
+        cluster.get(&other, &format!("/api/v1/query?query=m%5B{range}%5D")).map(|response| response.status)
+    };
+    ensure!(status(&cluster, "1h")? == 503, "the import is omitted");
+    ensure!(status(&cluster, "5m")? == 200, "a query after the import's end needs no store");
+
+    // Neither of the two knows of the import after its restart.
+    for node in ["ruler-1", &other] {
+        cluster.kill(node)?;
+    }
+    for node in ["ruler-1", &other] {
+        cluster.start(node)?;
+    }
+    wait::until("the import is missed again", PATIENCE, || {
+        Ok((status(&cluster, "5m")? == 200 && status(&cluster, "1h")? == 503).then_some(()))
+    })?;
+    cluster.start(&store)?;
+    cluster.until_number(&other, "count_over_time(m[1h])", 1.0)
+}
+
+#[test]
 fn two_years_move_from_a_prometheus_into_a_cluster_while_processes_are_killed() -> Result<()> {
     let tool = Tool::new()?;
     let Some(setup) = Setup::prometheus(&tool.path("prometheus"))? else { return Ok(()) };

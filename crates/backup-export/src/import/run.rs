@@ -267,7 +267,7 @@ impl Run<'_> {
         let has_uploads = self.destination.first_unconfirmed().is_some();
         self.destination.confirm_all()?;
         if has_uploads {
-            std::thread::sleep(storage::BLOCK_LIST_SHARED_FOR);
+            std::thread::sleep(self.retention.limits.spreads_within);
         }
         Ok(())
     }

@@ -36,6 +36,7 @@ pub(crate) struct UploadInputs<'a> {
     pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
     pub(crate) tenants: Tenants,
     pub(crate) retention: RetentionOfTenant,
+    pub(crate) spreads_within: std::time::Duration,
     pub(crate) stopped: watch::Receiver<bool>,
     pub(crate) process: &'a Process,
 }
@@ -45,7 +46,7 @@ impl UploadFlags {
         if !self.enable_block_upload {
             return Ok(Router::new());
         }
-        let UploadInputs { storage, blocks, map, tenants, retention, stopped, process } = inputs;
+        let UploadInputs { storage, blocks, map, tenants, retention, spreads_within, stopped, process } = inputs;
         let enabled = map.clone();
         let options = Options {
             folder: storage.path.join("block-uploads"),
@@ -56,6 +57,7 @@ impl UploadFlags {
             retention,
             bytes_max: self.block_upload_max_size.as_limit().unwrap_or(u64::MAX),
             memory_bytes_max: process.memory.plan().limit_bytes().map_or(u64::MAX, |bytes| bytes as u64 / MEMORY_PARTS),
+            spreads_within,
             clock: Arc::new(process::clock::now),
             stopped,
         };

@@ -161,7 +161,9 @@ impl RunningNode {
 
     pub(crate) fn cluster_reader(&self, timing: ReadTimeouts, metrics: fanout::Metrics) -> Cluster {
         let nodes = self.member().connections.clone();
-        Cluster::new(self.map.clone(), nodes.clone(), nodes, timing, self.process.clock.clone(), metrics)
+        let cluster = Cluster::new(self.map.clone(), nodes.clone(), nodes, timing, self.process.clock.clone(), metrics);
+        cluster.follow_imports(self.member().import_ends.clone());
+        cluster
     }
 
     /// The nodes that receive writes.

@@ -30,6 +30,10 @@ use crate::flags::{
 };
 use crate::node::{self, ClusterLink, LocalStorage, NodeMode, RunningNode, Setup};
 
+/// How long all queriers take to learn of a block that a store has listed, even if that store then fails.
+const BLOCKS_SPREAD_WITHIN: std::time::Duration = membership::NEWS_SPREAD_WITHIN;
+const _: () = assert!(storage::BLOCK_LIST_SHARED_FOR.as_millis() <= BLOCKS_SPREAD_WITHIN.as_millis());
+
 #[derive(Args, Debug, Clone)]
 #[command(mut_arg("objstore_config_file", required_bucket))]
 #[command(mut_arg("time", kept_for_ever))]
@@ -141,12 +145,14 @@ pub(super) fn add(node: &mut RunningNode, flags: &CompactorFlags) -> anyhow::Res
     let policy = whole_policy(flags, policy, node.map.clone(), node.has(Role::Querier).then(|| node.config()));
     let tenants = node.access.tenants().clone();
     let retention = retention(policy.clone(), tenants.clone());
+    let in_cluster = |wait| node.mode.member().map_or(std::time::Duration::ZERO, |_| wait);
     let uploads = flags.upload.routes(UploadInputs {
         storage: &node.flags.storage,
         blocks: blocks.clone(),
         map: node.map.clone(),
         tenants: tenants.clone(),
         retention: retention.clone(),
+        spreads_within: in_cluster(BLOCKS_SPREAD_WITHIN),
         stopped: node.stopped.clone(),
         process: &node.process,
     })?;
@@ -156,10 +162,7 @@ pub(super) fn add(node: &mut RunningNode, flags: &CompactorFlags) -> anyhow::Res
         control_plane: Box::new(node.mode.clone()),
         complete_before,
         wall_clock: node.process.clock.clone(),
-        spreads_within: node
-            .mode
-            .member()
-            .map_or(std::time::Duration::ZERO, |_| 2 * node.process.timers.upkeep + storage::BLOCK_LIST_SHARED_FOR),
+        spreads_within: in_cluster(2 * node.process.timers.upkeep + BLOCKS_SPREAD_WITHIN),
     };
     let backups = flags.backup.routes(backup_source, tenants.clone(), retention.clone(), &node.process);
     let mut routes = uploads.merge(backups).merge(progress.routes());

@@ -51,11 +51,13 @@ pub(super) fn add(node: &mut RunningNode, flags: &StoreFlags) -> anyhow::Result<
     let store = BlockStore::new(config).context("start the store")?;
     let listing = store.clone();
     let map = node.map.clone();
+    let import_ends = member.import_ends.clone();
+    let clock = node.process.clock.clone();
     let mut stopped = node.stopped.clone();
     let task = process::task::spawn_loop("listing of blocks", &node.stopped, async move {
         tokio::select! {
             // Cancel-safe because a cancelled listing keeps the previous list.
-            () = listing.run(map) => {}
+            () = listing.run(map, import_ends, clock) => {}
             () = process::stopped(&mut stopped) => {}
         }
     });

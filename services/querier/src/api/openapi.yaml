@@ -1118,6 +1118,7 @@ paths:
                 properties:
                   block_bytes_max: {type: integer}
                   block_version_max: {type: integer}
+                  spreads_within_ms: {type: integer}
                   parquet: {type: boolean}
                   retention_ms: {type: [integer, "null"]}
                   retention_min_ms: {type: [integer, "null"]}

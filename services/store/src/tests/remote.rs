@@ -207,7 +207,7 @@ async fn while_a_deletion_is_in_force_a_mark_without_a_change_notice_is_found() 
         }
     };
     tokio::select! {
-        () = store.run(map.subscribe()) => panic!("it runs for ever"),
+        () = store.run(map.subscribe(), Default::default(), Arc::new(|| model::TimestampMs(0))) => panic!("it runs for ever"),
         unlisted = tokio::time::timeout(4 * TIMEOUT, unlisted) => unlisted.expect("the mark is found"),
     }
 }
