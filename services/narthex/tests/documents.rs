@@ -404,10 +404,10 @@ fn the_page_of_the_protocol_lists_the_rules_that_can_be_left_out() {
     assert_eq!(listed.collect::<BTreeSet<&str>>(), rules);
 }
 
-/// `limits.txt` has a line for each row of the page: the beginning of its first cell, `|`, and its tests.
+/// `limits.txt` has a line for each row of the pages: the beginning of its first cell, `|`, and its tests.
 #[test]
 fn each_limit_has_a_test() {
-    let page = page("docs/reference/limits.md");
+    let page = ["docs/reference/limits.md", "docs/internals/limits.md"].map(page).join("\n");
     let all = sources();
     let lines: Vec<&str> = page.lines().chain([""]).collect();
     let is_row = |pair: &&[&str]| pair[0].starts_with("| ") && !pair[1].starts_with("|-");
@@ -419,7 +419,7 @@ fn each_limit_has_a_test() {
         "name their tests in services/narthex/tests/limits.txt: {untested:#?}"
     );
     for (start, tests) in listed {
-        assert!(rows.iter().any(|row| row.starts_with(start)), "docs/reference/limits.md has no row {start:?}");
+        assert!(rows.iter().any(|row| row.starts_with(start)), "no page of limits has a row {start:?}");
         for test in tests.split(' ') {
             let function = format!("fn {test}(");
             assert!(all.values().any(|text| text.contains(&function)), "{start}: there is no test {test}");
