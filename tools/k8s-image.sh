@@ -12,10 +12,7 @@ mkdir -p "$root"/{bin,tmp,usr/local/bin}
 cp "$(command -v busybox)" "$root/bin/"
 busybox --list | grep -vx busybox | while read -r name; do ln -s busybox "$root/bin/$name"; done
 strip --strip-debug -o "$root/usr/local/bin/narthex" "$2"
-{ ldd "$2" 2>/dev/null | grep -o '/[^ ]*' || true; } | while read -r library; do
-  mkdir -p "$root$(dirname "$library")"
-  cp -L "$library" "$root$library"
-done
+"$here/copy-libraries.sh" "$2" "$root"
 mkdir -p "$root/etc/ssl/certs"
 cp -L /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
 cp "$here/../deploy/image/entrypoint.sh" "$root/bin/prometheus"

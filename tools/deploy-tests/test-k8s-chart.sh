@@ -64,10 +64,10 @@ start_kubernetes() {
 
 # A stand-in for Garage's image, from conda-forge's build. Like the original, it has /garage and no shell.
 load_garage() {
-  local root=$work/garage library
+  local root=$work/garage
   eval "$(tools/peers.sh --require garage)"
   install -D "$NARTHEX_PEER_GARAGE" "$root/garage"
-  for library in $(ldd "$root/garage" | grep -o '/[^ ]*'); do install -D "$library" "$root$library"; done
+  tools/copy-libraries.sh "$root/garage" "$root"
   k8s image "$(grep -o 'dxflrs/garage:.*' deploy/helm/values.yaml)" "$root" /garage
 }
 
