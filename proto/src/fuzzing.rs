@@ -69,7 +69,7 @@ pub fn messages() -> Vec<(&'static str, Vec<u8>)> {
         ("push", push.encode_to_vec()),
         ("peer", v1::PeerRequest { to: to(), frame: frame(), fields: None }.encode_to_vec()),
         ("raft", raft.encode_to_vec()),
-        ("map", v1::MapUpdate { map: frame(), version: 4, age_ms: 12 }.encode_to_vec()),
+        ("map", v1::MapUpdate { map: frame(), version: 4, age_ms: 12, ..Default::default() }.encode_to_vec()),
         ("report", report.encode_to_vec()),
         ("admit", admit.encode_to_vec()),
         ("join", join.encode_to_vec()),

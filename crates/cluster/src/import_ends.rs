@@ -1,8 +1,9 @@
 //! Until when each tenant has samples that only blocks have.
 //!
 //! Recent queries do not depend on stores, unless an imported block reaches into their time. Only stores see such a
-//! block, so they record its end here, and heartbeats spread it to all nodes. Queries then know that they lack data even
-//! if no store is left. Ends only grow, so copies merge in any order, and a new leader gets them from the other nodes.
+//! block, so they record its end here, and heartbeats and the streams of the map spread it to all nodes. Queries then
+//! know that they lack data even if no store is left. Ends only grow, so copies merge in any order, and a new leader gets
+//! them from the other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

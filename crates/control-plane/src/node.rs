@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Address, ClusterMap, LeaseTimes, NodeId};
+use cluster::{Address, ClusterMap, ImportEnds, LeaseTimes, NodeId};
 use membership::{LeaderCaller, MapSource};
 use model::DurationMs;
 use process::{Process, task};
@@ -78,15 +78,22 @@ pub struct ControlPlaneNode {
 }
 
 /// The map as a voter has applied it.
-struct NodeMap(Arc<RaftNode>);
+struct NodeMap {
+    voter: Arc<RaftNode>,
+    import_ends: ImportEnds,
+}
 
 impl MapSource for NodeMap {
     fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
-        self.0.map()
+        self.voter.map()
     }
 
     fn age(&self) -> Option<Duration> {
-        self.0.map_age()
+        self.voter.map_age()
+    }
+
+    fn import_ends(&self) -> ImportEnds {
+        self.import_ends.clone()
     }
 }
 
@@ -187,7 +194,7 @@ impl ControlPlaneNode {
 
     /// The map as this voter has applied it.
     pub fn map_source(&self) -> Arc<dyn MapSource> {
-        Arc::new(NodeMap(self.node()))
+        Arc::new(NodeMap { voter: self.node(), import_ends: ImportEnds::default() })
     }
 
     pub fn status(&self) -> &VoterStatus {

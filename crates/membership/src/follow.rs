@@ -293,7 +293,9 @@ impl FollowTask {
     }
 
     async fn apply_update(&self, update: MapUpdate) -> Result<(), WatchError> {
-        let MapUpdate { map, version, age_ms } = update;
+        let MapUpdate { map, version, age_ms, import_ends } = update;
+        // Before the map, with which queries begin.
+        self.held.import_ends().merge(import_ends);
         let age = Duration::from_millis(age_ms);
         if map.is_none() {
             self.held.confirm(MapVersion(version), age);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use cluster::{ClusterId, ClusterMap, MapVersion};
+use cluster::{ClusterId, ClusterMap, ImportEnds, MapVersion};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -19,6 +19,11 @@ pub trait MapSource: Send + Sync + 'static {
     /// The map version that is on disk. After a restart, the node has at least this version.
     fn saved(&self) -> MapVersion {
         MapVersion::default()
+    }
+
+    /// The node's copy, which is passed on with the map.
+    fn import_ends(&self) -> ImportEnds {
+        ImportEnds::default()
     }
 }
 
@@ -42,6 +47,7 @@ pub struct HeldMap {
     confirmation: Mutex<Option<Confirmation>>,
     /// The version of the copy on disk.
     pub(crate) saved: AtomicU64,
+    import_ends: ImportEnds,
 }
 
 /// When the last confirmation arrived, and how old it was then.
@@ -53,7 +59,12 @@ struct Confirmation {
 
 impl Default for HeldMap {
     fn default() -> HeldMap {
-        HeldMap { map: watch::Sender::new(Arc::default()), confirmation: Mutex::new(None), saved: AtomicU64::new(0) }
+        HeldMap {
+            map: watch::Sender::new(Arc::default()),
+            confirmation: Mutex::new(None),
+            saved: AtomicU64::new(0),
+            import_ends: ImportEnds::default(),
+        }
     }
 }
 
@@ -98,6 +109,10 @@ impl HeldMap {
 }
 
 impl MapSource for HeldMap {
+    fn import_ends(&self) -> ImportEnds {
+        self.import_ends.clone()
+    }
+
     fn saved(&self) -> MapVersion {
         MapVersion(self.saved.load(Ordering::Relaxed))
     }

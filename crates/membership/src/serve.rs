@@ -78,7 +78,8 @@ impl MapStream {
         let age = self.source.age().unwrap_or_else(|| self.service_began.elapsed());
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let version = if map.cluster().is_some() { version.0 } else { 0 };
-        Some((Ok(MapUpdate { map: frame, version, age_ms }), self))
+        let import_ends = self.source.import_ends().to_message();
+        Some((Ok(MapUpdate { map: frame, version, age_ms, import_ends }), self))
     }
 }
 

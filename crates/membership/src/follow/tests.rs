@@ -104,6 +104,17 @@ async fn a_new_node_gets_the_map_from_a_follower_that_is_not_configured() {
 }
 
 #[tokio::test]
+async fn a_new_node_knows_the_imports_as_soon_as_it_has_a_map() {
+    let tenant = model::TenantId::anonymous();
+    let peer = Peer::start("c", Arc::default()).await;
+    peer.held.adopt(map(3), Duration::ZERO).unwrap();
+    peer.held.import_ends().record(tenant.as_str(), TimestampMs(7));
+    let follower = follow(&[&peer.address], None).await;
+    wait_for_version(&follower, 3).await;
+    assert_eq!(follower.held().import_ends().of(&tenant), Some(TimestampMs(7)));
+}
+
+#[tokio::test]
 async fn a_follower_leaves_a_peer_with_an_old_map() {
     let old = Peer::start("c", Arc::default()).await;
     let new = Peer::start("c", Arc::default()).await;
@@ -207,7 +218,7 @@ async fn maps_of_another_cluster_are_neither_served_nor_accepted() {
     };
     assert!(matches!(state.apply(8, &create), ClusterCommandOutcome::Changed(_)));
     let frame = Some(proto::seal(state.map().encode().into()));
-    let rejected = follow_task.apply_update(MapUpdate { map: frame, version: 8, age_ms: 0 }).await;
+    let rejected = follow_task.apply_update(MapUpdate { map: frame, version: 8, ..MapUpdate::default() }).await;
     assert!(matches!(rejected, Err(WatchError::Adopt(_))), "{rejected:?}");
     assert_eq!(**follow_task.held.map().borrow(), map_with_group());
 }
@@ -236,10 +247,10 @@ async fn corrupt_maps_change_nothing() {
         proto::seal(vec![1; MAP_BYTES_MAX + 1].into()),
     ];
     for frame in corrupt {
-        let update = MapUpdate { map: Some(frame), version: 5, age_ms: 0 };
+        let update = MapUpdate { map: Some(frame), version: 5, ..MapUpdate::default() };
         assert!(follow_task.apply_update(update).await.is_err());
         assert_eq!(follow_task.held.map().borrow().version(), MapVersion(2));
     }
-    follow_task.apply_update(MapUpdate { map: Some(good), version: 5, age_ms: 0 }).await.unwrap();
+    follow_task.apply_update(MapUpdate { map: Some(good), version: 5, ..MapUpdate::default() }).await.unwrap();
     assert_eq!(follow_task.held.map().borrow().version(), MapVersion(5));
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use active_config::ConfigPeers;
 use anyhow::anyhow;
 use axum::Router;
-use cluster::{ImportEnds, JoiningNode, Replica, Roles};
+use cluster::{JoiningNode, Replica, Roles};
 use grpc::{Connections, ServingNode, TasksService};
 use membership::{
     ClusterClock, JoinState, LeaderCaller, MapFile, MapFollower, MapService, MapSource, NodeIdentity, NodeReachability,
@@ -66,7 +66,6 @@ pub(crate) struct ClusterLink {
     pub(crate) replication: Arc<OnceLock<watch::Receiver<Option<proto::v1::Replication>>>>,
     pub(crate) compactors: CompactorReports,
     pub(crate) summaries: NodeSummaries,
-    pub(crate) import_ends: ImportEnds,
     /// Becomes true when a node that stops must no longer wait for others to take its targets.
     pub(crate) skips_handover: watch::Sender<bool>,
 }
@@ -246,7 +245,6 @@ async fn open(setup: &Setup) -> anyhow::Result<(RunningNode, Host)> {
         replication: Arc::default(),
         compactors: Arc::default(),
         summaries: Arc::default(),
-        import_ends: ImportEnds::default(),
         skips_handover: watch::Sender::new(false),
     };
     let node = RunningNode::new(setup, basics, &running, NodeMode::Cluster(Arc::new(member)));
@@ -332,7 +330,7 @@ fn join(node: &mut RunningNode, host: &mut Host, setup: &Setup) -> Presence {
     let flags = node.flags.web.given.report();
     let load = node.process.load.clone();
     let stalls = member.stalls.clone();
-    let import_ends = member.import_ends.clone();
+    let import_ends = member.held.import_ends();
     let status = Arc::new(move || {
         let mut status = RoleStatus { flags: Some(flags.clone()), load: load.shares(), ..RoleStatus::default() };
         status.import_ends = import_ends.clone();

@@ -162,7 +162,7 @@ impl RunningNode {
     pub(crate) fn cluster_reader(&self, timing: ReadTimeouts, metrics: fanout::Metrics) -> Cluster {
         let nodes = self.member().connections.clone();
         let cluster = Cluster::new(self.map.clone(), nodes.clone(), nodes, timing, self.process.clock.clone(), metrics);
-        cluster.follow_imports(self.member().import_ends.clone());
+        cluster.follow_imports(self.member().held.import_ends());
         cluster
     }
 

@@ -51,7 +51,7 @@ pub(super) fn add(node: &mut RunningNode, flags: &StoreFlags) -> anyhow::Result<
     let store = BlockStore::new(config).context("start the store")?;
     let listing = store.clone();
     let map = node.map.clone();
-    let import_ends = member.import_ends.clone();
+    let import_ends = member.held.import_ends();
     let clock = node.process.clock.clone();
     let mut stopped = node.stopped.clone();
     let task = process::task::spawn_loop("listing of blocks", &node.stopped, async move {
