@@ -6,9 +6,9 @@
 set -euo pipefail
 # ldd fails for a static binary.
 { ldd "$1" 2>/dev/null || true; } | while read -r name arrow path _; do
-  if [ "$arrow" = "=>" ]; then
-    install -D "$path" "$2/usr/lib/$name"
-  elif [[ $name = /* ]]; then
+  if [[ $name = /* ]]; then
     install -D "$name" "$2$name"
+  elif [ "$arrow" = "=>" ]; then
+    install -D "$path" "$2/usr/lib/$name"
   fi
 done
