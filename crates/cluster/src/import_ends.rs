@@ -1,4 +1,4 @@
-//! Until when each tenant has samples that only blocks have.
+//! The end time of each tenant's imported blocks. No ingester has their samples.
 //!
 //! Recent queries do not depend on stores, unless an imported block reaches into their time. Only stores see such a
 //! block, so they record its end here, and heartbeats and the streams of the map spread it to all nodes. Queries then

@@ -177,7 +177,7 @@ impl Cluster {
         self.shared.prefers_zone_of.get_or_init(|| own);
     }
 
-    /// Tells reads which recent samples they lack while no store responds.
+    /// Makes a query that starts before the end of an import require the block list, so that it fails without a store.
     pub fn follow_imports(&self, ends: ImportEnds) {
         self.shared.import_ends.get_or_init(|| ends);
     }

@@ -1,8 +1,8 @@
 //! Blocks that no group has written: whether recent queries need them, and reading them apart from the rest.
 //!
 //! Recent queries, and so most rules, must not depend on stores. They read the list of blocks only if an imported block
-//! reaches into their time. One of them finds that out for all, every [`BLOCK_LIST_SHARED_FOR`]. What stores have reported
-//! through heartbeats ([`cluster::ImportEnds`]) counts too, because it outlasts them.
+//! reaches into their time. One of them finds that out for all, every [`BLOCK_LIST_SHARED_FOR`]. Queries also check
+//! [`cluster::ImportEnds`], which this node keeps while all stores are down.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -294,7 +294,7 @@ impl FollowTask {
 
     async fn apply_update(&self, update: MapUpdate) -> Result<(), WatchError> {
         let MapUpdate { map, version, age_ms, import_ends } = update;
-        // Before the map, with which queries begin.
+        // Merge these first: queries run as soon as the node has a map.
         self.held.import_ends().merge(import_ends);
         let age = Duration::from_millis(age_ms);
         if map.is_none() {

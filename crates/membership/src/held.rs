@@ -21,7 +21,7 @@ pub trait MapSource: Send + Sync + 'static {
         MapVersion::default()
     }
 
-    /// The node's copy, which is passed on with the map.
+    /// The end time of each tenant's imported blocks, as this node knows it. Each map update carries it to followers.
     fn import_ends(&self) -> ImportEnds {
         ImportEnds::default()
     }

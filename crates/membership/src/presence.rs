@@ -146,7 +146,7 @@ pub struct RoleStatus {
     pub load: BTreeMap<process::LimitedResource, f64>,
     /// `None` if the node runs neither queries nor rules.
     pub reads_other_systems: Option<bool>,
-    /// Replies add to it.
+    /// The end time of each tenant's imported blocks. The leader's replies are merged into it.
     pub import_ends: ImportEnds,
     /// A stalled node sends no heartbeat, so that its work moves. See [`process::StallDetector`].
     pub is_stalled: bool,
