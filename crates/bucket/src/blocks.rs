@@ -121,6 +121,7 @@ impl Blocks {
         Box::pin(async move {
             let Inner { bucket, known, open, refreshing, .. } = &*self.0;
             let mut searched = refreshing.lock().await;
+            known.write().forget_ended_deletions();
             bucket.release_cache_space().await;
             bucket.check_binding().await?;
             let top = bucket.top_folders().await?;
@@ -270,7 +271,7 @@ impl Blocks {
 
     /// Deletes a block from the bucket. New queries stop using it first.
     pub async fn delete(&self, permit: DeletionPermit) -> Result<(), Error> {
-        self.0.known.write().remove(permit.block);
+        let _deletion = self.0.known.write().begin_deletion(permit.block);
         self.0.open.lock().remove(&permit.block);
         self.0.bucket.delete(permit).await
     }

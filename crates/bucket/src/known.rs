@@ -1,7 +1,7 @@
 //! The state of a bucket's blocks between listings. Pure data: [`crate::Blocks`] does the reading.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use block::{BlockFile, BlockMeta};
 use model::{TenantId, TimeRange};
@@ -129,6 +129,8 @@ pub(crate) struct BlockList {
     unreadable: BTreeMap<Ulid, UnreadableMeta>,
     /// Uploaded by this process; no listing has shown them yet.
     uploaded: BTreeMap<Ulid, Arc<BlockMeta>>,
+    /// Blocks whose deletion by this process overlaps the current refresh, which may still find their `meta.json`.
+    deleting: BTreeMap<Ulid, Weak<()>>,
     pub(crate) folders: ForeignFolders,
     pub(crate) foreign: ForeignBlockIndex,
     /// Whether a listing has succeeded.
@@ -196,6 +198,7 @@ impl BlockList {
         self.unread.remove(&ulid);
         self.absent.remove(&ulid);
         let before = self.unreadable.remove(&ulid);
+        let read = if self.deleting.contains_key(&ulid) { MetaRead::Absent } else { read };
         match (read, before) {
             (MetaRead::Absent, _) => drop(self.absent.insert(ulid)),
             // `meta.json` exists, so the block is not being deleted: it is corrupt.
@@ -270,8 +273,22 @@ impl BlockList {
         self.by_tenant.readable(tenant).any(|meta| meta.ulid != ulid && sources(meta).contains(&ulid))
     }
 
+    /// Forgets a block, and keeps refreshes from adding it again. The deletion lasts until the result is dropped.
+    pub(crate) fn begin_deletion(&mut self, ulid: Ulid) -> Arc<()> {
+        let deletion = Arc::default();
+        self.deleting.insert(ulid, Arc::downgrade(&deletion));
+        self.unreadable.remove(&ulid);
+        self.remove(ulid);
+        deletion
+    }
+
+    /// Call it before a listing, which then shows whether these deletions have succeeded.
+    pub(crate) fn forget_ended_deletions(&mut self) {
+        self.deleting.retain(|_, deletion| deletion.strong_count() > 0);
+    }
+
     /// Forgets a block. Those that it superseded are read again.
-    pub(crate) fn remove(&mut self, ulid: Ulid) {
+    fn remove(&mut self, ulid: Ulid) {
         self.uploaded.remove(&ulid);
         self.copies.remove(&ulid);
         self.blocks.remove(&ulid);

@@ -52,13 +52,14 @@ struct RecordingStore {
     down: AtomicBool,
     /// While this is true, reads of objects wait.
     holds: watch::Sender<bool>,
+    holds_deletions: watch::Sender<bool>,
 }
 
 impl RecordingStore {
     fn new() -> Arc<RecordingStore> {
         let done = Arc::default();
-        let holds = watch::Sender::new(false);
-        Arc::new(RecordingStore { inner: InMemory::new(), done, down: AtomicBool::new(false), holds })
+        let [holds, holds_deletions] = [false; 2].map(watch::Sender::new);
+        Arc::new(RecordingStore { inner: InMemory::new(), done, down: AtomicBool::new(false), holds, holds_deletions })
     }
 
     fn record(&self, what: &str, key: &Key) -> object_store::Result<()> {
@@ -113,7 +114,12 @@ impl ObjectStore for RecordingStore {
                 done.lock().push(format!("delete {key}"));
             }
         });
-        self.inner.delete_stream(recorded.boxed())
+        let mut holds = self.holds_deletions.subscribe();
+        let held = async move {
+            holds.wait_for(|holds| !holds).await.unwrap();
+            recorded
+        };
+        self.inner.delete_stream(futures::stream::once(held).flatten().boxed())
     }
 
     fn list(&self, prefix: Option<&Key>) -> BoxStream<'static, object_store::Result<ObjectMeta>> {
@@ -473,6 +479,44 @@ async fn an_unreachable_store_is_reported_and_its_blocks_come_back() {
         blocks.refresh().await.unwrap();
         assert_eq!((read(&blocks).await.unwrap().len(), missing(&blocks)), (1, Vec::new()));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refresh_during_a_deletion_does_not_bring_the_block_back() {
+    let store = RecordingStore::new();
+    let bucket = Bucket::from_store(store.clone());
+    let ulid = put(&bucket, 0, "a").await;
+    let blocks = Blocks::new(bucket);
+    blocks.refresh().await.unwrap();
+    store.holds_deletions.send_replace(true);
+    let after = |seconds| tokio::time::sleep(Duration::from_secs(seconds));
+    let (deleted, refreshed, _) = tokio::join!(
+        blocks.delete(crate::DeletionReason::Unlisted.permit(ulid)),
+        async {
+            after(1).await;
+            blocks.refresh().await
+        },
+        async {
+            after(2).await;
+            store.holds_deletions.send_replace(false)
+        },
+    );
+    deleted.and(refreshed).unwrap();
+    assert_eq!(blocks.metas().len(), 0);
+}
+
+#[tokio::test]
+async fn a_block_comes_back_if_its_deletion_has_failed() {
+    let store = RecordingStore::new();
+    let bucket = Bucket::from_store(store.clone());
+    let ulid = put(&bucket, 0, "a").await;
+    let blocks = Blocks::new(bucket);
+    blocks.refresh().await.unwrap();
+    store.down.store(true, Ordering::SeqCst);
+    blocks.delete(crate::DeletionReason::Unlisted.permit(ulid)).await.unwrap_err();
+    store.down.store(false, Ordering::SeqCst);
+    blocks.refresh().await.unwrap();
+    assert_eq!(blocks.metas().len(), 1);
 }
 
 fn every_label() -> LabelQuery {
