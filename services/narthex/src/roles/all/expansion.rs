@@ -8,10 +8,13 @@ mod counted;
 mod long_blocks;
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::{Shutdown, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use e2e::cluster::PATIENCE;
 use e2e::expansion::{EXTREME_PARAMETERS, ForeignBucket, Input, Site, routes};
 use tempfile::TempDir;
 
@@ -180,6 +183,8 @@ impl Bench {
                 responses.insert(format!("{} {problem:.200}", response.status));
             }
         }
+        // Otherwise a small upload may still lie in the socket, and cost nothing.
+        abort_uploads(unfinished)?;
         let after = self.server.read()?;
         let evaluations = self.evaluations(case)?.saturating_sub(evaluations_before);
         let cpu = (after.cpu - before.cpu) / evaluations.max(1);
@@ -196,6 +201,20 @@ impl Bench {
         let lines = page.lines().filter(|line| line.starts_with("prometheus_rule_group_iterations_total{"));
         Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).max().unwrap_or(0))
     }
+}
+
+/// Returns when the server has closed the connections, so it has read all that it will.
+fn abort_uploads(uploads: Vec<TcpStream>) -> Result<()> {
+    for upload in &uploads {
+        // It fails if the server has reset the connection.
+        upload.shutdown(Shutdown::Write).ok();
+    }
+    for mut upload in uploads {
+        upload.set_read_timeout(Some(PATIENCE))?;
+        let response = std::io::copy(&mut upload, &mut std::io::sink());
+        ensure!(!response.is_err_and(|e| e.kind() == ErrorKind::WouldBlock), "an aborted upload stays open");
+    }
+    Ok(())
 }
 
 fn check_memory(reading: ResourceReading) -> Result<()> {
