@@ -14,6 +14,7 @@ mod follow;
 #[doc(hidden)]
 pub mod fuzzing;
 mod held;
+mod import_ends_file;
 mod map_file;
 mod pairs;
 mod presence;
@@ -32,6 +33,7 @@ pub use changes::{ShortcomingTimes, log_changes};
 pub use clock::{CLOCK_OFFSET_MAX, ClusterClock};
 pub use follow::{MapFollower, ReadMapError, read_map};
 pub use held::{AdoptError, HeldMap, MapSource};
+pub use import_ends_file::keep_import_ends;
 pub use map_file::{MapFile, MapFileError};
 pub use pairs::{decode_pair_reports, encode_pairs_reply};
 pub use presence::{

@@ -276,15 +276,14 @@ fn recent_imports_are_reported_missing_while_no_store_runs() -> Result<()> {
     ensure!(status(&cluster, "1h")? == 503, "the import is omitted");
     ensure!(status(&cluster, "5m")? == 200, "a query after the import's end needs no store");
 
-    // Neither of the two knows of the import after its restart.
-    for node in ["ruler-1", &other] {
-        cluster.kill(node)?;
-    }
-    for node in ["ruler-1", &other] {
-        cluster.start(node)?;
-    }
-    wait::until("the import is missed again", PATIENCE, || {
-        Ok((status(&cluster, "5m")? == 200 && status(&cluster, "1h")? == 503).then_some(()))
+    let running = Vec::from_iter(cluster.names().into_iter().filter(|node| *node != store));
+    running.iter().try_for_each(|node| cluster.kill(node))?;
+    running.iter().try_for_each(|node| cluster.launch(node))?;
+    wait::until("queries work again", PATIENCE, || {
+        let works = status(&cluster, "5m").is_ok_and(|status| status == 200);
+        let is_omitted = status(&cluster, "1h").is_ok_and(|status| status == 200);
+        ensure!(!is_omitted, "the import is omitted after a restart of all other nodes");
+        Ok(works.then_some(()))
     })?;
     cluster.start(&store)?;
     cluster.until_number(&other, "count_over_time(m[1h])", 1.0)

@@ -204,6 +204,9 @@ async fn open(setup: &Setup) -> anyhow::Result<(RunningNode, Host)> {
             (follower.held(), Some(follower))
         }
     };
+    if data.is_some() {
+        task::spawn("ends of imports", membership::keep_import_ends(storage, held.import_ends()));
+    }
     access.follow_map(held.map());
     let noticed = ShortcomingTimes::default();
     task::spawn("log of the cluster map", log_changes(held.map(), noticed.clone()));
