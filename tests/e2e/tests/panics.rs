@@ -15,7 +15,7 @@ const ENDING: [&str; 5] = ["spawn(", "spawn_loop(", "spawn_owned(", "spawn_on(",
 const RESTARTING: [&str; 1] = ["survive("];
 
 /// The tasks that only a cluster has, and those that it starts in another place than a single process.
-const OF_CLUSTER: [&str; 26] = [
+const OF_CLUSTER: [&str; 27] = [
     "agreement on the retention",
     "announcements to rulers",
     "certificates",
@@ -25,6 +25,7 @@ const OF_CLUSTER: [&str; 26] = [
     "commits of alerts",
     "damage of the log",
     "duties of the compactor",
+    "ends of imports",
     "entry of the group",
     "filling",
     "heartbeats",
