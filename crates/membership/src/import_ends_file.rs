@@ -33,15 +33,22 @@ fn load(file: &Path) -> io::Result<Ends> {
 }
 
 async fn save_changes(file: PathBuf, ends: ImportEnds, mut saved: Ends) {
+    let mut has_failed = false;
     loop {
         tokio::time::sleep(SAVE_INTERVAL).await;
         let current: Ends = ends.to_message();
         if current == saved {
             continue;
         }
-        let file = file.clone();
-        let save = move || RealDisk.replace(&file, &serde_json::to_vec(&current)?).map(|()| current);
+        let path = file.clone();
+        let save = move || RealDisk.replace(&path, &serde_json::to_vec(&current)?).map(|()| current);
         let round = tokio::task::spawn_blocking(save).await.unwrap_or_else(|e| Err(e.into()));
+        if let Err(error) = &round
+            && !has_failed
+        {
+            tracing::error!(%error, file = %file.display(), "cannot write the ends of imports to disk");
+        }
+        has_failed = round.is_err();
         saved = process::rounds::recorded("saving import-ends.json", round).unwrap_or(saved);
     }
 }
