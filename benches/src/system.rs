@@ -255,9 +255,10 @@ impl System {
             Kind::VictoriaMetrics => {
                 command.arg(format!("-storageDataPath={storage}"));
                 command.arg(format!("-httpListenAddr={address}"));
-                // The check of all samples exceeds the default limits. The default latency offset hides samples for 30
-                // s.
-                command.args(["-retentionPeriod=12", "-search.maxUniqueTimeseries=10000000"]);
+                // The check of all samples and the lookups of series exceed the default limits. The default latency
+                // offset hides samples for 30 s.
+                command.arg("-retentionPeriod=12");
+                command.args(["-search.maxUniqueTimeseries=10000000", "-search.maxSeries=10000000"]);
                 command.args(["-search.maxQueryDuration=10m", "-search.latencyOffset=1s", "-loggerLevel=WARN"]);
                 if purpose.scrape.is_some() || purpose.config.is_some() {
                     command.arg(format!("-promscrape.config={config}"));
