@@ -14,14 +14,16 @@ use e2e::{api, wait};
 use harness::{Client, now_ms};
 use serde_json::json;
 
-/// A job whose metrics `wanted` and `ready` are equal in each scrape, and change with each.
+/// A job whose metrics `wanted` and `ready` have the number of the scrape, from 1 on. Every eighth scrape fails, as any
+/// can by its timeout on a busy machine, and makes both stale.
 fn equal_metrics(interval: &str) -> Result<String> {
-    let scrapes = AtomicU64::new(0);
+    let scrapes = AtomicU64::new(1);
     let address = fake_server::start(move |_| {
         let value = scrapes.fetch_add(1, Ordering::Relaxed);
         let lines =
             ["wanted", "ready"].iter().flat_map(|name| (0..300).map(move |i| format!("{name}{{i=\"{i}\"}} {value}\n")));
-        Page { status: "200 OK", content_type: "text/plain", body: String::from_iter(lines).into_bytes() }
+        let status = if value.is_multiple_of(8) { "503 Service Unavailable" } else { "200 OK" };
+        Page { status, content_type: "text/plain", body: String::from_iter(lines).into_bytes() }
     })?;
     Ok(format!(
         "scrape_configs: [{{job_name: a, scrape_interval: {interval}, static_configs: [{{targets: ['{address}']}}]}}]"
@@ -40,14 +42,18 @@ fn count_mixed(client: &mut Client, duration: Duration) -> Result<(usize, usize)
     let mut pushdowns = ["false", "always"].into_iter().cycle();
     let mut scrapes = BTreeSet::new();
     while began.elapsed() < duration {
-        // The number of the scrape, or a negative one if the series differ. A time in the future reads the newest samples.
-        let query = "max(ready) - 1e6 * (max(wanted) != bool min(ready))";
+        // The number of the scrape, or 0 after a failed one. It is negative if the series differ, or if their number does
+        // not match `up`. A time in the future reads the newest samples.
+        let query = "(max(ready) or vector(0))
+            - 1e6 * ((max(wanted) or vector(0)) != bool (min(ready) or vector(0)))
+            - 1e6 * ((count(wanted) or vector(0)) + (count(ready) or vector(0)) != bool 600 * max(up))";
         let time = (now_ms() / 1000 + 10).to_string();
         let pushdown = pushdowns.next().context("a cycle has no end")?;
         let found = client.post_form("/api/v1/query", &[("query", query), ("time", &time), ("pushdown", pushdown)])?;
         let found: serde_json::Value = serde_json::from_slice(&found.success("query")?.body)?;
         match found["data"]["result"][0]["value"][1].as_str().context("no result")?.parse::<f64>()? {
             ..0.0 => mixed += 1,
+            0.0 => {}
             scrape => drop(scrapes.insert(scrape.to_bits())),
         }
     }
