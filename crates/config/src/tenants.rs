@@ -189,8 +189,13 @@ pub struct PairLabels {
 
 impl TenantsFile {
     /// The limits in force. There are none while tenants are off, or for a tenant that the file does not list.
+    ///
+    /// `max_series` does not wait for the cluster map to record tenants. An ingester can learn that seconds after the
+    /// other nodes, and the series that it admits meanwhile would stay.
     pub fn limits(&self, tenant: &TenantId) -> TenantLimits {
-        self.tenants.get(tenant).filter(|_| self.enabled).map(|tenant| tenant.limits).unwrap_or_default()
+        let limits = self.tenants.get(tenant).map(|tenant| tenant.limits).unwrap_or_default();
+        let max_series = limits.max_series.filter(|_| self.pause == Some(TenancyPause::Waiting));
+        if self.enabled { limits } else { TenantLimits { max_series, ..TenantLimits::default() } }
     }
 
     /// The external labels of a tenant's alerts and templates. `None` if it has only the `global` ones.

@@ -43,6 +43,16 @@ fn tenants_inherit_the_defaults_key_by_key() {
 }
 
 #[test]
+fn only_max_series_applies_until_the_cluster_has_recorded_tenants() {
+    let text = "{enabled: true, defaults: {max_series: 100, max_rule_groups: 5, retention: 30d}}";
+    let off = TenantsFile { enabled: false, ..parse_tenants(text, "").unwrap() };
+    assert_eq!(off.limits(&TenantId::anonymous()), TenantLimits::default());
+    let waiting = TenantsFile { pause: Some(TenancyPause::Waiting), ..off };
+    let expected = TenantLimits { max_series: Some(100), ..TenantLimits::default() };
+    assert_eq!(waiting.limits(&TenantId::anonymous()), expected);
+}
+
+#[test]
 fn relabelling_rules_of_a_tenant_replace_those_of_the_defaults() {
     let text = "{defaults: {metric_relabel_configs: [{action: labeldrop, regex: all}]}, tenants: {a: , \
                 b: {metric_relabel_configs: [{action: labelkeep, regex: own}]}, c: {metric_relabel_configs: []}}}";

@@ -204,6 +204,14 @@ async fn a_replica_whose_file_lacks_a_tenant_admits_none_of_its_new_series() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn max_series_holds_on_a_replica_that_learns_late_that_tenants_are_on() {
+    let waiting = TenantsFile { enabled: false, pause: Some(tenants::TenancyPause::Waiting), ..file(Some(100)) };
+    let ingester = open(&Tenants::new(waiting), Memory::default());
+    assert_eq!(write(&ingester, "anonymous", "api", 0..1000).await.0, 100);
+    assert_eq!(write(&ingester, "other", "api", 0..10).await, (0, "not now".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_home_has_the_whole_limit_and_a_former_group_rejects_the_tenant() {
     let mut file = file(None);
     file.tenants.get_mut(&named("other")).unwrap().limits.max_series = Some(100);
