@@ -55,8 +55,8 @@ fn problems(access: &Access) -> Vec<Problem> {
     let waiting = needed.except(enabled);
     let waiting = (!waiting.is_empty()).then(|| {
         let description = format!("The tenants file needs features that the cluster has not enabled yet: {waiting}.");
-        let advice = "The settings that need them have no effect until then. See features in /api/v1/status/cluster \
-             for what blocks them.";
+        let advice = "Their settings, except max_series, have no effect until then. See features in \
+             /api/v1/status/cluster for what blocks them.";
         Problem::warning(ProblemName::TenantsFileWaiting, "", description, advice)
     });
     let still_on = (file.switched_off && in_force.mode != TenancyMode::Off).then(|| {

@@ -207,7 +207,8 @@ async fn a_replica_whose_file_lacks_a_tenant_admits_none_of_its_new_series() {
 async fn max_series_holds_on_a_replica_that_learns_late_that_tenants_are_on() {
     let waiting = TenantsFile { enabled: false, pause: Some(tenants::TenancyPause::Waiting), ..file(Some(100)) };
     let ingester = open(&Tenants::new(waiting), Memory::default());
-    assert_eq!(write(&ingester, "anonymous", "api", 0..1000).await.0, 100);
+    let (stored, why) = write(&ingester, "anonymous", "api", 0..1000).await;
+    assert!(stored == 100 && why.contains("of tenant \"main\" are rejected at its max_series"), "{stored}: {why}");
     assert_eq!(write(&ingester, "other", "api", 0..10).await, (0, "not now".to_owned()));
 }
 
