@@ -146,6 +146,8 @@ struct Host {
     running: RunningProcess,
     /// The gRPC services of the roles, once they are added.
     grpc: Arc<OnceLock<Router>>,
+    /// `Some` on an all-in-one node.
+    push_threads: Option<Handle>,
     /// `None` for a ruler, which has the map of its voter.
     follower: Option<MapFollower>,
     identity: NodeIdentity,
@@ -215,6 +217,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(RunningNode, Host)> {
     services.add_service(MapService::server(&own.cluster, held.clone(), running.listeners_closed.clone()));
     let grpc = Arc::default();
     let threads = grpc_port::threads(*roles, ruler.as_ref())?;
+    let push_threads = grpc_port::push_threads(*roles)?;
     let listener = task::spawn_short_on(&threads, grpc_port::listen(grpc_listen, server_tls)).await??;
     {
         let _threads = threads.enter();
@@ -251,7 +254,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(RunningNode, Host)> {
         skips_handover: watch::Sender::new(false),
     };
     let node = RunningNode::new(setup, basics, &running, NodeMode::Cluster(Arc::new(member)));
-    Ok((node, Host { running, grpc, follower, identity, caller, noticed }))
+    Ok((node, Host { running, grpc, push_threads, follower, identity, caller, noticed }))
 }
 
 /// Watches the current runtime, the data directory and the Raft log.
@@ -324,8 +327,11 @@ fn join(node: &mut RunningNode, host: &mut Host, setup: &Setup) -> Presence {
         let disk = DiskSpace::new(node.flags.storage.path.clone());
         node.parts.status.push(Box::new(move |status| disk.report(status.work.summary.get_or_insert_default())));
     }
-    let of_roles = services.routes().into_axum_router();
-    host.grpc.get_or_init(|| if node.has_all_roles() { grpc_port::with_paced_reads(of_roles) } else { of_roles });
+    let mut of_roles = services.routes().into_axum_router();
+    if let Some(threads) = host.push_threads.clone() {
+        of_roles = grpc_port::with_pushes_on(threads, grpc_port::with_paced_reads(of_roles));
+    }
+    host.grpc.get_or_init(|| of_roles);
     if let Some((listener, router)) = node.parts.otlp.take() {
         host.running.serve(listener, router);
     }
