@@ -218,6 +218,21 @@ check('every kind of metric in the list leads to a graph', async (page, { api, u
   }
 });
 
+check(
+  'a counter has no rate in the list if its second sample is after the end of the graph',
+  async (page, { api, url }) => {
+    const endMs = Math.floor(Date.now() / 1000) * 1000 - 1000;
+    const samples = [endMs - 1000, endMs + 100].map((timeMs, value) => [{ __name__: 'young_total' }, value, timeMs]);
+    assert.ok((await remoteWrite(api, samples)).ok);
+    await page.clock.setFixedTime(endMs + 500);
+    await page.goto(`${url}query`);
+    await page.getByRole('grid', { name: 'Metrics' }).getByText('young_total', { exact: true }).click();
+    await page.waitForURL(/g0\.expr/);
+    assert.equal(new URL(page.url()).searchParams.get('g0.expr'), 'young_total');
+    await seeGraph(page);
+  },
+);
+
 check('the copied YAML is a rule file, also where the page has no secure context', async (page, { url }) => {
   const annotations = JSON.stringify({ ...ODD_TEXTS, control: '\x7f\x85\u2028', yes: 'no' });
   await page.goto(url + queryPath('load # a: "b"\n  > 2', { alert: 'null', interval: '30s', for: '5m', annotations }));

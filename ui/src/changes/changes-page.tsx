@@ -12,7 +12,7 @@ import { formatClock } from '../format/time';
 import { newPanel, readRange, writeQueryState } from '../query/panel-address';
 import { parseSyntaxError, readableWarning, SyntaxProblem } from '../query/problem';
 import { TimeBar } from '../query/time-bar';
-import { describeLength, endOf } from '../query/time-range';
+import { describeLength, endSecondsOf } from '../query/time-range';
 import { changesLink } from './changes-link';
 import { Sparkline } from './sparkline';
 
@@ -43,7 +43,7 @@ export function ChangesPage() {
   const selector = search.get('changes')!;
   const range = readRange(search, DEFAULT_LENGTH_MS);
   const [runs, setRuns] = useState(0);
-  const end = useMemo(() => Math.floor(endOf(range) / 1000), [selector, range.lengthMs, range.endMs, runs]);
+  const end = useMemo(() => endSecondsOf(range), [selector, range.lengthMs, range.endMs, runs]);
   const start = end - range.lengthMs / 1000;
   const submit = (event: SubmitEvent) => {
     event.preventDefault();

@@ -19,6 +19,11 @@ export function endOf(range: TimeRange): number {
   return range.endMs ?? Date.now();
 }
 
+/** The time of the last point of a graph. */
+export function endSecondsOf({ endMs }: Pick<TimeRange, 'endMs'>): number {
+  return Math.floor((endMs ?? Date.now()) / 1000);
+}
+
 /** Half a range later, or with -1 earlier. */
 export function shift(range: TimeRange, direction: 1 | -1): TimeRange {
   const endMs = endOf(range) + (direction * range.lengthMs) / 2;

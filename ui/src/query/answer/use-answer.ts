@@ -4,7 +4,7 @@ import { OVERDUE_MS, poll } from '../../api/poll';
 import type { ApiError } from '../../api/request';
 import { checkServerHealth } from '../../app/server-health';
 import type { Panel } from '../panel-address';
-import { endOf, type TimeRange } from '../time-range';
+import { endSecondsOf, type TimeRange } from '../time-range';
 import { ask, type Answer } from './answer';
 import { watchServerProgress } from './server-progress';
 
@@ -96,7 +96,7 @@ export function useAnswer({ panel, range, run, width }: UseAnswerOptions): Answe
             error: undefined,
           };
         });
-      const end = Math.floor(endOf(range) / 1000);
+      const end = endSecondsOf(range);
       return ask({
         panel,
         start: end - lengthMs / 1000,

@@ -2,6 +2,7 @@ import { endMsOf, loadReasons } from '../../api/explain';
 import { countSeries } from '../../api/instant';
 import { metadataOf, type MetadataByMetric } from '../../api/metric-names';
 import { seriesSelector } from '../../format/labels';
+import { endSecondsOf } from '../time-range';
 
 export interface Metric {
   name: string;
@@ -58,8 +59,8 @@ export function firstQueries({ name, type, suffixes }: Metric): FirstQuery[] {
 }
 
 /**
- * The first query that has series: a rate has none if the samples are few or far apart. If the metric has ended, `endMs`
- * is the time of its last sample.
+ * The first query that has series at the end of its graph: a rate has none if the samples are few or far apart. If the
+ * metric has ended, `endMs` is the time of its last sample.
  */
 export async function chooseFirstQuery(metric: Metric): Promise<{ expression: string; endMs?: number }> {
   const expressions = firstQueries(metric).map(({ expression }) => expression);
@@ -68,7 +69,8 @@ export async function chooseFirstQuery(metric: Metric): Promise<{ expression: st
     const reasons = await loadReasons(selector, Date.now());
     const ended = reasons.flatMap(({ fixes }) => fixes).find((fix) => 'time' in fix);
     const endMs = ended && endMsOf(ended);
-    for (const expression of expressions) if (await countSeries(expression, endMs)) return { expression, endMs };
+    const timeMs = endSecondsOf({ endMs }) * 1000;
+    for (const expression of expressions) if (await countSeries(expression, timeMs)) return { expression, endMs };
     return { expression: selector, endMs };
   } catch {
     // The answer shows an error better than this list can.
