@@ -208,6 +208,11 @@ impl TenantsFile {
         Some(labels.build())
     }
 
+    /// Whether data and limits belong to tenants, although these may not run yet.
+    pub fn is_enabled_or_paused(&self) -> bool {
+        self.enabled || self.pause.is_some()
+    }
+
     /// Whether these settings may differ from the cluster's. Nothing may then be deleted based on them.
     /// `map_has_tenants` says whether the caller's cluster map has the feature, which a handle learns a moment later.
     pub fn is_behind(&self, map_has_tenants: bool) -> bool {
@@ -277,6 +282,6 @@ impl TenantsFile {
 
     /// The tenants whose scrape jobs and rule files are not the default tenant's, although they may not run yet.
     pub fn owners(&self) -> impl Iterator<Item = (&TenantId, &TenantConfig)> {
-        self.tenants.iter().filter(|_| self.enabled || self.pause.is_some())
+        self.tenants.iter().filter(|_| self.is_enabled_or_paused())
     }
 }

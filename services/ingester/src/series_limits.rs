@@ -318,7 +318,7 @@ impl Ingester {
         }
         self.admission.rejected_series.fetch_add(rejected.len() as u64, Ordering::Relaxed);
         let file = self.admission.shares.tenants.current();
-        let name = (file.enabled || file.pause.is_some()).then(|| file.name(tenant));
+        let name = file.is_enabled_or_paused().then(|| file.name(tenant));
         let rejection = SeriesRejection { tenant, name, limit, series: rejected };
         let why = self.admission.culprits.lock().record(&self.shared.head, &rejection, self.now());
         PushReply::Limited { ids: rejected.iter().map(|(id, _)| *id).collect(), why }

@@ -59,7 +59,7 @@ impl TenantsFile {
 
     /// The tenant of the `PrometheusRule` objects in a namespace, although it may not run yet.
     pub fn rule_object_owner(&self, namespace: &str) -> TenantId {
-        let is_on = self.routing.has_rule_objects && (self.enabled || self.pause.is_some());
+        let is_on = self.routing.has_rule_objects && self.is_enabled_or_paused();
         let index = self.routing.team_index(namespace.as_bytes()).filter(|_| is_on);
         index.map_or_else(TenantId::anonymous, |index| self.routing.teams[index].clone())
     }

@@ -203,7 +203,7 @@ impl SeriesShares {
     /// False if multi-tenancy is on, and the current tenants file lacks this tenant.
     pub(crate) fn knows_limits_of(&self, tenant: &TenantId) -> bool {
         let file = self.tenants.current();
-        file.runs(tenant) || !file.enabled && file.pause.is_none()
+        file.runs(tenant) || !file.is_enabled_or_paused()
     }
 
     pub(crate) fn usage_of(&self, head: &Head, tenant: &TenantId) -> TenantUsage {

@@ -23,11 +23,7 @@ pub(crate) fn tenancy(
     move || {
         let file = tenants.current();
         let is_recorded = map.borrow().features().contains(cluster::Feature::Tenants);
-        if is_recorded || file.enabled || file.pause.is_some() {
-            bucket::BucketTenancy::On
-        } else {
-            bucket::BucketTenancy::Off
-        }
+        if is_recorded || file.is_enabled_or_paused() { bucket::BucketTenancy::On } else { bucket::BucketTenancy::Off }
     }
 }
 
