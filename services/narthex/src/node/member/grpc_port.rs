@@ -31,7 +31,7 @@ const READ_PATHS: [&str; 5] = [
     "/narthex.v1.Tasks/",
 ];
 /// Prefix of the calls that bring samples.
-const PUSH_PATHS: &str = "/narthex.v1.Ingester/Push";
+const PUSH_PREFIX: &str = "/narthex.v1.Ingester/Push";
 
 /// The threads that serve the port. Raft's messages arrive there, so a voter evaluates no queries on them.
 pub(super) fn threads(roles: Roles, ruler: Option<&Ruler>) -> anyhow::Result<Handle> {
@@ -95,7 +95,7 @@ pub(super) fn with_pushes_on(threads: Handle, of_roles: Router) -> Router {
 }
 
 async fn move_pushes(State(threads): State<Handle>, request: Request, next: Next) -> Response {
-    if !request.uri().path().starts_with(PUSH_PATHS) {
+    if !request.uri().path().starts_with(PUSH_PREFIX) {
         return next.run(request).await;
     }
     // Dropping `response` cancels the push, as when its caller has gone.
