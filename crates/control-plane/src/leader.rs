@@ -22,6 +22,7 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
 
 use crate::capacity::GroupCapacityError;
 use crate::failover::{FailoverInputs, FailoverPlanner};
+use crate::handover::Handover;
 use crate::last_ruler::loses_last_ruler;
 use crate::load::LoadReports;
 use crate::reachability::Reachability;
@@ -38,8 +39,8 @@ const QUORUM_ACK_AGE_MAX: Duration = Duration::from_secs(1);
 /// Time to commit a command. A command that times out may still be committed.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A slow leader hands over at most this often, because the disks of the others may be as slow.
-const SLOW_HANDOVER_INTERVAL: Duration = Duration::from_secs(5 * 60);
-/// Pause after a leader that is cut off has tried to hand over. Each attempt interrupts commits.
+const SLOW_HANDOVER_PAUSE: Duration = Duration::from_secs(5 * 60);
+/// A leader that is cut off hands over at most this often.
 const CUT_OFF_HANDOVER_PAUSE: Duration = Duration::from_secs(30);
 /// Maximum number of commands in one check. The next check proposes the rest.
 const COMMANDS_MAX: usize = 64;
@@ -137,8 +138,8 @@ pub(crate) struct Leader {
     /// no older version to roll back to.
     is_founder: AtomicBool,
     started: Instant,
-    /// When this ruler last tried to hand over, because it was cut off.
-    cut_off_at: Mutex<Option<Instant>>,
+    slow_handover: Handover,
+    cut_off_handover: Handover,
     /// The lock is only held for short computations, never over an await.
     state: Mutex<Option<LeaderState>>,
     /// Locked for reading while a voter is admitted, and for writing while a feature is enabled. The set of voters that
@@ -235,7 +236,8 @@ impl Leader {
             tenants,
             is_founder: AtomicBool::new(false),
             started: Instant::now(),
-            cut_off_at: Mutex::default(),
+            slow_handover: Handover::new("its disk is slow", SLOW_HANDOVER_PAUSE),
+            cut_off_handover: Handover::new("most nodes do not reach it", CUT_OFF_HANDOVER_PAUSE),
             state: Mutex::default(),
             voters_lock: Arc::default(),
         }
@@ -256,11 +258,8 @@ impl Leader {
     /// Checks the cluster until `stop` is true.
     pub(crate) async fn run(&self, mut stop: watch::Receiver<bool>) {
         let mut map = self.node.map();
-        let mut handed_over: Option<Instant> = None;
         loop {
-            if handed_over.is_none_or(|at| at.elapsed() >= SLOW_HANDOVER_INTERVAL) && self.hand_over_if_slow().await {
-                handed_over = Some(Instant::now());
-            }
+            self.hand_over_if_slow().await;
             let checked = self.check_cluster().await;
             // Only a rejected command counts as a failed round. Other errors mean waiting, or are reported as separate
             // problems.
@@ -652,31 +651,27 @@ impl Leader {
 
     /// Transfers leadership to a ruler that more nodes can reach, before those nodes count as down.
     async fn hand_over_if_cut_off(&self) -> Result<(), DecisionError> {
-        let has_just_tried = self.cut_off_at.lock().is_some_and(|at| at.elapsed() < CUT_OFF_HANDOVER_PAUSE);
-        let Some(own) = NodeId::new(&self.node.peer().name).filter(|_| !has_just_tried) else { return Ok(()) };
+        let Some(own) = NodeId::new(&self.node.peer().name) else { return Ok(()) };
         let voters = self.voters();
         let better = self.with_reachability(|reach, now| reach.better_leaders(&own, &voters, self.times.lease, now));
         let Some(better) = better.filter(|better| !better.is_empty()) else { return Ok(()) };
-        *self.cut_off_at.lock() = Some(Instant::now());
-        tracing::warn!(
-            rulers = cluster::names(&better),
-            "most nodes do not reach this leader; handing over to another ruler"
-        );
-        self.node.transfer_leadership_among(|voter| better.iter().any(|ruler| ruler.as_str() == voter.name)).await;
-        self.confirm().await
+        let is_better = |voter: &RaftPeer| better.iter().any(|ruler| ruler.as_str() == voter.name);
+        if self.cut_off_handover.attempt(&self.node, is_better).await {
+            self.confirm().await?;
+        }
+        Ok(())
     }
 
     /// Transfers leadership if this leader's disk is slow. Every commit waits for the disk of the leader, but not for
-    /// that of one follower. Returns whether a transfer was attempted.
-    async fn hand_over_if_slow(&self) -> bool {
-        let Some(wait) = self.node.slow_disk() else { return false };
-        let raft = self.node.metrics();
-        if !raft.is_leader || raft.voters.len() < 3 {
-            return false;
+    /// that of one follower.
+    async fn hand_over_if_slow(&self) {
+        if self.node.slow_disk().is_none() {
+            return;
         }
-        tracing::warn!(?wait, "the disk of this leader is slow; handing over to another ruler");
-        self.node.transfer_leadership().await;
-        true
+        let raft = self.node.metrics();
+        if raft.is_leader && raft.voters.len() >= 3 {
+            self.slow_handover.attempt(&self.node, |_| true).await;
+        }
     }
 
     /// Changes of node states that are due, because of missing or new heartbeats.

@@ -11,6 +11,7 @@ mod control;
 mod deletions;
 mod failover;
 mod founders;
+mod handover;
 mod last_ruler;
 mod leader;
 mod load;

@@ -193,11 +193,12 @@ impl RaftNode {
         })
     }
 
-    /// Like [`RaftNode::transfer_leadership`], to one of the followers that `is_eligible` accepts.
-    pub async fn transfer_leadership_among(&self, is_eligible: impl Fn(&RaftPeer) -> bool) {
+    /// Like [`RaftNode::transfer_leadership`], to one of the followers that `is_eligible` accepts. Returns whether
+    /// a transfer has begun, which needs such a follower that has just responded.
+    pub async fn transfer_leadership_among(&self, is_eligible: impl Fn(&RaftPeer) -> bool) -> bool {
         let metrics = self.raft.metrics().borrow_watched().clone();
         if !metrics.state.is_leader() {
-            return;
+            return false;
         }
         let voters: BTreeSet<u64> =
             self.metrics().voters.into_iter().filter(is_eligible).map(|peer| peer.id.0).collect();
@@ -206,7 +207,7 @@ impl RaftNode {
         let responses = metrics.heartbeat.unwrap_or_default();
         let silence = |id| Some(responses.get(&id).copied()??.elapsed());
         let followers = followers.filter_map(|(id, last)| Some((id, last?.index, silence(id)?)));
-        let Some(next) = next_leader(followers) else { return };
+        let Some(next) = next_leader(followers) else { return false };
         let raft = self.raft.clone();
         let transferred = self.on_own_threads(async move {
             raft.trigger().transfer_leader(next).await.map_err(|e| e.to_string())?;
@@ -218,6 +219,7 @@ impl RaftNode {
             Ok(Err(error)) => tracing::debug!(error, "leadership not transferred"),
             Err(error) => tracing::debug!(error, "leadership not transferred"),
         }
+        true
     }
 
     /// The voters that lack entries of this node's Raft log, with the last index that each has. Empty unless this node

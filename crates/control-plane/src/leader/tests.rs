@@ -145,6 +145,25 @@ async fn checks_of_an_idle_cluster_send_no_calls_besides_the_heartbeats_of_raft(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_pause_between_handovers_begins_only_with_a_transfer() {
+    let dirs = TempDir::new().unwrap();
+    let network = Arc::new(Mutex::new(FakeNetwork::default()));
+    let rulers = three_rulers(&dirs, &network).await;
+    let handover = Handover::new("a test", PATIENCE * 10);
+    assert!(!handover.attempt(&wait_for_leader(&rulers).await.node, |_| false).await);
+    let transfers = async {
+        while !handover.attempt(&wait_for_leader(&rulers).await.node, |_| true).await {
+            tokio::time::sleep(TICK).await;
+        }
+    };
+    assert!(tokio::time::timeout(PATIENCE, transfers).await.is_ok(), "no transfer after one without a successor");
+    assert!(!handover.attempt(&wait_for_leader(&rulers).await.node, |_| true).await);
+    for ruler in &rulers {
+        ruler.node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deposed_leader_decides_nothing_with_its_old_state() {
     let dirs = TempDir::new().unwrap();
     let network = Arc::new(Mutex::new(FakeNetwork::default()));
